@@ -77,16 +77,16 @@ class ClickCommand(click.Command):
         self._declared = declared
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        rest, given = extract_bool_flags(args, self.get_params(ctx), ctx.allow_interspersed_args)
+        rest, flags = extract_bool_flags(args, self.get_params(ctx), ctx.allow_interspersed_args)
         try:
-            left = super().parse_args(ctx, rest)
+            extra = super().parse_args(ctx, rest)
         except click.UsageError as error:
             error.ctx = error.ctx or ctx
             raise
-        if left and not ctx.resilient_parsing:
-            raise click.UsageError(suggest.extra_arguments_message(ctx.command_path, self._declared, left), ctx)
-        ctx.params.update(given)
-        return left
+        if extra and not ctx.resilient_parsing:
+            raise click.UsageError(suggest.extra_arguments_message(ctx.command_path, self._declared, extra), ctx)
+        ctx.params.update(flags)
+        return extra
 
     def invoke(self, ctx: click.Context) -> None:
         self._declared.run(Context(self._declared, ctx.params, ctx.obj, ctx.command_path))
@@ -107,23 +107,23 @@ class ClickCommand(click.Command):
                     formatter.write(f"{'':>{formatter.current_indent}}{example}\n")
 
 
-def _to_click_parameter(own: Parameter) -> click.Parameter:
-    attrs = dict(own.attrs)
+def _to_click_parameter(parameter: Parameter) -> click.Parameter:
+    attrs = dict(parameter.attrs)
     if "type" in attrs:
         attrs["type"] = _to_click_type(attrs["type"])
     if callback := attrs.get("callback"):
-        attrs["callback"] = _to_click_callback(own, callback)
-    if own.names:
-        return click.Option(list(own.declarations), **attrs)
-    return click.Argument(list(own.declarations), shell_complete=_complete_argument, **attrs)
+        attrs["callback"] = _to_click_callback(parameter, callback)
+    if parameter.names:
+        return click.Option(list(parameter.declarations), **attrs)
+    return click.Argument(list(parameter.declarations), shell_complete=_complete_argument, **attrs)
 
 
-def _complete_argument(ctx: click.Context, param: click.Parameter, begin: str) -> list[str]:
+def _complete_argument(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     from cli.names.complete import complete_names
 
-    first = ctx.find_root()
-    assert isinstance(first.command, LazyGroup)
-    return complete_names(first.command.session(**first.params), param.metavar or "", begin)
+    root = ctx.find_root()
+    assert isinstance(root.command, LazyGroup)
+    return complete_names(root.command.session(**root.params), param.metavar or "", incomplete)
 
 
 def _to_click_type(kind: Any) -> Any:
@@ -150,11 +150,11 @@ class _ClickValueType(click.ParamType):  # type: ignore[type-arg]
 
 
 def _to_click_callback(
-    own: Parameter, callback: Callable[..., Any]
+    parameter: Parameter, callback: Callable[..., Any]
 ) -> Callable[[click.Context, click.Parameter, Any], Any]:
     def call(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
         try:
-            return callback(ctx, own, value)
+            return callback(ctx, parameter, value)
         except BadParameter as error:
             raise click.BadParameter(error.message, ctx, param) from None
 
@@ -182,11 +182,11 @@ def _format_usage_error(error: click.UsageError, args: list[str]) -> str:
     if not isinstance(error, click.NoSuchOption) or error.ctx is None:
         return error.format_message()
     name, command = error.option_name, error.ctx.command
-    if isinstance(command, LazyGroup) and (place := suggest.command_for_misplaced_option(name, args)):
-        return f"{name} is an option of `shoal {place}`: write it behind that"
-    known = [one for parameter in command.get_params(error.ctx) for one in parameter.opts]
-    near = suggest.closest_option(name, known)
-    return f"{error.ctx.command_path} has no option {name}" + (f". Did you mean {near}?" if near else "")
+    if isinstance(command, LazyGroup) and (owner := suggest.command_for_misplaced_option(name, args)):
+        return f"{name} is an option of `shoal {owner}`: write it behind that"
+    options = [option for parameter in command.get_params(error.ctx) for option in parameter.opts]
+    closest = suggest.closest_option(name, options)
+    return f"{error.ctx.command_path} has no option {name}" + (f". Did you mean {closest}?" if closest else "")
 
 
 def run(group: click.Group, args: list[str]) -> int:
@@ -194,8 +194,8 @@ def run(group: click.Group, args: list[str]) -> int:
     try:
         with group.make_context("shoal", args) as ctx:
             group.invoke(ctx)
-    except click.exceptions.Exit as end:
-        return end.exit_code
+    except click.exceptions.Exit as signal:
+        return signal.exit_code
     except click.exceptions.NoArgsIsHelpError as help:
         click.echo(help.message)
     except click.UsageError as error:

@@ -50,20 +50,20 @@ def unpack_context(data: bytes) -> tuple[dict[str, Any], dict[str, bytes]]:
 
 
 def _read_members(data: bytes) -> dict[str, bytes]:
-    wanted = {_META_FILE, *(_TLS_DIR + file for file in TLS_FILE_NAMES.values())}
+    names = {_META_FILE, *(_TLS_DIR + file for file in TLS_FILE_NAMES.values())}
     try:
         if zipfile.is_zipfile(io.BytesIO(data)):
-            with zipfile.ZipFile(io.BytesIO(data)) as packed:
+            with zipfile.ZipFile(io.BytesIO(data)) as zip_file:
                 return {
-                    i.filename: packed.read(i)
-                    for i in packed.infolist()
-                    if i.filename in wanted and i.file_size <= _MAX_MEMBER_SIZE
+                    i.filename: zip_file.read(i)
+                    for i in zip_file.infolist()
+                    if i.filename in names and i.file_size <= _MAX_MEMBER_SIZE
                 }
         with tarfile.open(fileobj=io.BytesIO(data)) as archive:
             files = (
                 (m.name, archive.extractfile(m))
                 for m in archive
-                if m.name in wanted and m.isfile() and m.size <= _MAX_MEMBER_SIZE
+                if m.name in names and m.isfile() and m.size <= _MAX_MEMBER_SIZE
             )
             return {name: file.read() for name, file in files if file is not None}
     except (tarfile.TarError, zipfile.BadZipFile, OSError, RuntimeError):

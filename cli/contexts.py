@@ -70,10 +70,10 @@ def list_contexts() -> list[str]:
 
 def load(name: str) -> dict[str, Any]:
     """Load a context. Raises CliError if it does not exist."""
-    found = _read_json(_context_path(name)) if _is_valid_name(name) else None
-    if found is None:
+    context = _read_json(_context_path(name)) if _is_valid_name(name) else None
+    if context is None:
         raise CliError(f'context "{name}" does not exist: `shoal context ls` shows those that do')
-    return found
+    return context
 
 
 def save(context: dict[str, Any]) -> None:
@@ -115,14 +115,14 @@ def _context_path(name: str) -> str:
 def _read_json(path: str) -> dict[str, Any] | None:
     try:
         with open(path, "rb") as file:
-            found = _parse_json(file.read())
+            content = _parse_json(file.read())
     except FileNotFoundError:
         return None
     except (OSError, ValueError) as error:
         raise CliError(f"cannot read {path}: {error}") from None
-    if not isinstance(found, dict):
+    if not isinstance(content, dict):
         raise CliError(f"cannot read {path}: a JSON object is needed")
-    return found
+    return content
 
 
 def _parse_json(data: bytes) -> Any:

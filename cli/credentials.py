@@ -23,24 +23,24 @@ class CredentialStore:
     """Reads and writes the credentials in Docker's config file. Each instance loads the file once."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
-        folder = environment.get("DOCKER_CONFIG") or os.path.join(environment.get("HOME") or "/root", ".docker")
-        self._path = os.path.join(folder, "config.json")
+        directory = environment.get("DOCKER_CONFIG") or os.path.join(environment.get("HOME") or "/root", ".docker")
+        self._path = os.path.join(directory, "config.json")
         self._config = self._read_config()
 
     def _read_config(self) -> dict[str, Any]:
         try:
-            found: dict[str, Any] = json.loads(read_text(self._path) or "{}")
+            config: dict[str, Any] = json.loads(read_text(self._path) or "{}")
         except FileNotFoundError:
             return {}
         except (OSError, ValueError) as error:
             raise CliError(f"{self._path} cannot be read: {error}") from None
-        return found
+        return config
 
     def get(self, server: str) -> RegistryAuth:
         """Return the credentials for a registry, or {} if none are stored."""
         if helper := self._helper_name(server):
-            found = _run_helper(helper, "get", server)
-            return _parse_helper_credentials(server, json.loads(found)) if found else {}
+            output = _run_helper(helper, "get", server)
+            return _parse_helper_credentials(server, json.loads(output)) if output else {}
         entry = next(
             (e for name, e in (self._config.get("auths") or {}).items() if _server_host(name) == _server_host(server)),
             None,
@@ -48,8 +48,8 @@ class CredentialStore:
         if not entry:
             return {}
         name, _, password = base64.b64decode(entry.get("auth", "")).decode().partition(":")
-        account = {"username": name, "password": password, "serveraddress": server}
-        return account | ({"identitytoken": entry["identitytoken"]} if entry.get("identitytoken") else {})
+        auth = {"username": name, "password": password, "serveraddress": server}
+        return auth | ({"identitytoken": entry["identitytoken"]} if entry.get("identitytoken") else {})
 
     def get_all(self) -> dict[str, RegistryAuth]:
         """Return all stored credentials by registry. A build needs them all, because it may pull from any registry."""
@@ -62,22 +62,22 @@ class CredentialStore:
     def get_many(self, servers: Iterable[str], failures: Iterable[str] = ()) -> dict[str, RegistryAuth]:
         """Return the stored credentials for these registries. A failing helper only causes a warning, since the images may be public."""
         failed = {*failures}
-        found = {server: _call_recording_failure(failed, self.get, server) for server in sorted(servers)}
+        auths = {server: _call_recording_failure(failed, self.get, server) for server in sorted(servers)}
         for failure in sorted(failed):
             grammar.echo(f"WARNING: {failure}", err=True)
-        return {server: account for server, account in found.items() if account}
+        return {server: auth for server, auth in auths.items() if auth}
 
-    def save(self, server: str, account: RegistryAuth) -> str:
+    def save(self, server: str, auth: RegistryAuth) -> str:
         """Store credentials and return a description of where they were stored."""
         if helper := self._helper_name(server):
-            secret = account.get("identitytoken") or account["password"]
-            name = _TOKEN_USERNAME if account.get("identitytoken") else account["username"]
+            secret = auth.get("identitytoken") or auth["password"]
+            name = _TOKEN_USERNAME if auth.get("identitytoken") else auth["username"]
             _run_helper(helper, "store", json.dumps({"ServerURL": server, "Username": name, "Secret": secret}))
             return f"the credential helper {helper}"
-        packed = base64.b64encode(f"{account['username']}:{account['password']}".encode()).decode()
-        entry = {"auth": packed}
-        if token := account.get("identitytoken"):
-            entry = {"auth": base64.b64encode(f"{account['username']}:".encode()).decode(), "identitytoken": token}
+        encoded = base64.b64encode(f"{auth['username']}:{auth['password']}".encode()).decode()
+        entry = {"auth": encoded}
+        if token := auth.get("identitytoken"):
+            entry = {"auth": base64.b64encode(f"{auth['username']}:".encode()).decode(), "identitytoken": token}
         self._config["auths"] = {**(self._config.get("auths") or {}), server: entry}
         self._write_config()
         return self._path
@@ -95,27 +95,27 @@ class CredentialStore:
         return bool(names)
 
     def _helper_name(self, server: str) -> str:
-        special = self._config.get("credHelpers") or {}
-        return str(special.get(_server_host(server)) or special.get(server) or self._config.get("credsStore") or "")
+        helpers = self._config.get("credHelpers") or {}
+        return str(helpers.get(_server_host(server)) or helpers.get(server) or self._config.get("credsStore") or "")
 
     def _write_config(self) -> None:
-        folder = os.path.dirname(self._path)
-        os.makedirs(folder, 0o700, exist_ok=True)
-        aside = os.path.join(folder, f".config.json.{os.getpid()}")
-        with open(os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
+        directory = os.path.dirname(self._path)
+        os.makedirs(directory, 0o700, exist_ok=True)
+        temp_path = os.path.join(directory, f".config.json.{os.getpid()}")
+        with open(os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
             json.dump(self._config, file, indent="\t")
-        os.replace(aside, self._path)
+        os.replace(temp_path, self._path)
 
 
-def encode_auth_header(account: Mapping[str, Any]) -> str:
+def encode_auth_header(auth: Mapping[str, Any]) -> str:
     """Encode an X-Registry-Auth value or, given credentials by registry, an X-Registry-Config value."""
-    return base64.urlsafe_b64encode(json.dumps(account).encode()).decode()
+    return base64.urlsafe_b64encode(json.dumps(auth).encode()).decode()
 
 
 def registry_server(image: str) -> str:
     """Return the key under which the credentials for an image's registry are stored."""
     first, slash, _ = image.partition("/")
-    if slash and (any(mark in first for mark in ".:") or first == "localhost"):
+    if slash and (any(char in first for char in ".:") or first == "localhost"):
         return DOCKER_HUB_SERVER if first in ("docker.io", "index.docker.io") else first
     return DOCKER_HUB_SERVER
 
@@ -139,15 +139,15 @@ def _server_host(server: str) -> str:
     return re.sub(r"^https?://", "", server).split("/")[0]
 
 
-def _parse_helper_credentials(server: str, found: dict[str, str]) -> RegistryAuth:
-    if found.get("Username") == _TOKEN_USERNAME:
-        return {"identitytoken": found.get("Secret", ""), "serveraddress": server}
-    return {"username": found.get("Username", ""), "password": found.get("Secret", ""), "serveraddress": server}
+def _parse_helper_credentials(server: str, output: dict[str, str]) -> RegistryAuth:
+    if output.get("Username") == _TOKEN_USERNAME:
+        return {"identitytoken": output.get("Secret", ""), "serveraddress": server}
+    return {"username": output.get("Username", ""), "password": output.get("Secret", ""), "serveraddress": server}
 
 
-def _call_recording_failure(failures: set[str], work: Callable[..., T], *arguments: str) -> T | None:
+def _call_recording_failure(failures: set[str], function: Callable[..., T], *arguments: str) -> T | None:
     try:
-        return work(*arguments)
+        return function(*arguments)
     except CliError as error:
         failures.add(error.message)
         return None
@@ -159,9 +159,9 @@ def _run_helper(helper: str, verb: str, text: str) -> str:
 
     program = f"docker-credential-{helper}"
     try:
-        done = subprocess.run([program, verb], input=text, capture_output=True, text=True, check=False)
+        result = subprocess.run([program, verb], input=text, capture_output=True, text=True, check=False)
     except OSError as error:
         raise CliError(f"the credential helper {program} cannot be run: {error.strerror}") from None
-    if done.returncode and "credentials not found" not in done.stdout:
-        raise CliError(f"{program} {verb} failed: {(done.stdout or done.stderr).strip()}")
-    return "" if done.returncode else done.stdout
+    if result.returncode and "credentials not found" not in result.stdout:
+        raise CliError(f"{program} {verb} failed: {(result.stdout or result.stderr).strip()}")
+    return "" if result.returncode else result.stdout

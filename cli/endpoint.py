@@ -64,21 +64,21 @@ class ConnectionOptions:
         self.cacert, self.cert, self.key = cacert, cert, key
 
 
-def resolve_endpoint(choice: ConnectionOptions, env: Mapping[str, str] = os.environ) -> Endpoint:
+def resolve_endpoint(options: ConnectionOptions, env: Mapping[str, str] = os.environ) -> Endpoint:
     """Return the selected daemon's endpoint. Raises CliError for conflicting options, an unknown context or an invalid address."""
-    if choice.host and choice.context:
+    if options.host and options.context:
         raise CliError("conflicting options: give either -H or --context, not both")
-    host = choice.host or ("" if choice.context else env.get("SHOAL_HOST") or env.get("DOCKER_HOST") or "")
-    name = context_name(choice.context, host, env)
+    host = options.host or ("" if options.context else env.get("SHOAL_HOST") or env.get("DOCKER_HOST") or "")
+    name = context_name(options.context, host, env)
     if name == contexts.DEFAULT_CONTEXT:
-        return parse_daemon_address(host or DEFAULT_HOST, _tls_config(choice, env))
+        return parse_daemon_address(host or DEFAULT_HOST, _tls_config(options, env))
     return _context_endpoint(contexts.load(name))
 
 
-def context_name(asked: str, host: str = "", env: Mapping[str, str] = os.environ) -> str:
+def context_name(requested: str, host: str = "", env: Mapping[str, str] = os.environ) -> str:
     """Return the name of the effective context, which is "default" if a host was given or nothing was selected."""
-    if asked:
-        return asked
+    if requested:
+        return requested
     if host:
         return contexts.DEFAULT_CONTEXT
     return env.get("SHOAL_CONTEXT") or env.get("DOCKER_CONTEXT") or contexts.current_context()
@@ -108,14 +108,14 @@ def _split_host_port(address: str, default: int) -> tuple[str, int]:
     return name.strip("[]") or "127.0.0.1", int(port)
 
 
-def _tls_config(choice: ConnectionOptions, env: Mapping[str, str]) -> TlsConfig | None:
-    verify = choice.tlsverify or bool(env.get("SHOAL_TLS_VERIFY") or env.get("DOCKER_TLS_VERIFY"))
-    if not (verify or choice.tls):
+def _tls_config(options: ConnectionOptions, env: Mapping[str, str]) -> TlsConfig | None:
+    verify = options.tlsverify or bool(env.get("SHOAL_TLS_VERIFY") or env.get("DOCKER_TLS_VERIFY"))
+    if not (verify or options.tls):
         return None
-    folder = env.get("SHOAL_CERT_PATH") or env.get("DOCKER_CERT_PATH") or contexts.config_dir()
-    files = (os.path.join(folder, name) for name in ("ca.pem", "cert.pem", "key.pem"))
-    chosen = (choice.cacert, choice.cert, choice.key)
-    ca, cert, key = (given or _path_if_exists(path) for given, path in zip(chosen, files, strict=True))
+    directory = env.get("SHOAL_CERT_PATH") or env.get("DOCKER_CERT_PATH") or contexts.config_dir()
+    files = (os.path.join(directory, name) for name in ("ca.pem", "cert.pem", "key.pem"))
+    overrides = (options.cacert, options.cert, options.key)
+    ca, cert, key = (override or _path_if_exists(path) for override, path in zip(overrides, files, strict=True))
     return TlsConfig(ca, cert, key, verify)
 
 

@@ -92,10 +92,10 @@ def _dispatch(args: list[str]) -> int:
 
 def _parse_args(args: list[str]) -> Context | None:
     """Parse the command line with the fast parser. Return None for --version. Raises FallbackToClick."""
-    given, rest = fast_parser.split_options(options, args)
-    found = Context(options, {}, None, "shoal")
-    fast_parser.fill_params(options, given, found)
-    if found.params["version"]:
+    values, rest = fast_parser.split_options(options, args)
+    context = Context(options, {}, None, "shoal")
+    fast_parser.fill_params(options, values, context)
+    if context.params["version"]:
         return None
     table, path = catalog.ROOT, "shoal"
     while rest:
@@ -105,7 +105,9 @@ def _parse_args(args: list[str]) -> Context | None:
             break
         path = f"{path} {name}"
         if isinstance(entry.target, str):
-            return fast_parser.parse_command(catalog.load_command(entry), rest, options.function(**found.params), path)
+            return fast_parser.parse_command(
+                catalog.load_command(entry), rest, options.function(**context.params), path
+            )
         table = entry.target
     raise fast_parser.FallbackToClick
 

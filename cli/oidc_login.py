@@ -31,22 +31,22 @@ _SUCCESS_PAGE = "You are signed in to the cluster. Close this window, and go on 
 _FAILURE_PAGE = "The sign-in did not work. The command line says why."
 
 
-def sign_in(server: str, choice: ConnectionOptions) -> None:
+def sign_in(server: str, options: ConnectionOptions) -> None:
     """Sign in through the browser, and create or renew the context. Raises CliError."""
-    name = choice.context or parse_daemon_address(server).host
-    authority = choice.cacert or _existing_ca_file(name, server)
-    endpoint = parse_daemon_address(server, TlsConfig(ca=authority))
+    name = options.context or parse_daemon_address(server).host
+    ca_file = options.cacert or _existing_ca_file(name, server)
+    endpoint = parse_daemon_address(server, TlsConfig(ca=ca_file))
     client = Client(endpoint)
     with _CallbackServer() as listener:
         verifier, nonce = secrets.token_urlsafe(48), secrets.token_urlsafe()
-        echo(f"Sign in at\n\n    {(address := _authorization_url(client, listener, verifier, nonce))}\n", err=True)
-        open_browser(address)
+        echo(f"Sign in at\n\n    {(url := _authorization_url(client, listener, verifier, nonce))}\n", err=True)
+        open_browser(url)
         code = listener.wait_for_code()
         key, csr = generate_key_and_csr()
-        asked = {"code": code, "verifier": verifier, "nonce": nonce, "redirect": listener.redirect_uri, "csr": csr}
-        answer = client.post(SIGN_IN_PATH, asked)
-    _save_context(name, endpoint, authority, key, answer)
-    print(f"Signed in as {escape_controls(answer['name'])}. Use the cluster by `shoal --context {name}`")
+        body = {"code": code, "verifier": verifier, "nonce": nonce, "redirect": listener.redirect_uri, "csr": csr}
+        response = client.post(SIGN_IN_PATH, body)
+    _save_context(name, endpoint, ca_file, key, response)
+    print(f"Signed in as {escape_controls(response['name'])}. Use the cluster by `shoal --context {name}`")
 
 
 def _existing_ca_file(name: str, server: str) -> str:
@@ -54,38 +54,38 @@ def _existing_ca_file(name: str, server: str) -> str:
     contexts.check_name(name)
     if name not in contexts.list_contexts():
         return ""
-    known = contexts.load(name)["Endpoints"]["docker"]
-    if known["Host"] != parse_daemon_address(server).url:
+    docker = contexts.load(name)["Endpoints"]["docker"]
+    if docker["Host"] != parse_daemon_address(server).url:
         raise CliError(
-            f'context "{name}" is for {known["Host"]}: choose another name by `shoal --context NAME login {server}`'
+            f'context "{name}" is for {docker["Host"]}: choose another name by `shoal --context NAME login {server}`'
         )
-    return str((known.get("TLS") or {}).get("ca", ""))
+    return str((docker.get("TLS") or {}).get("ca", ""))
 
 
 def _authorization_url(client: Client, listener: _CallbackServer, verifier: str, nonce: str) -> str:
     """Build the provider's authorization URL, with a PKCE challenge. Raises CliError."""
     try:
-        where = client.get(SIGN_IN_PATH)["address"]
+        base_url = client.get(SIGN_IN_PATH)["address"]
     except ApiError as error:
         if error.status not in (401, 404):
             raise
-        where = ""
-    if not where:
+        base_url = ""
+    if not base_url:
         raise CliError(
             "this cluster has no provider to sign in by (shoald --oidc-issuer): ask for a context or a token"
         )
     challenge = urlsafe_b64encode(hashlib.sha256(verifier.encode()).digest()).decode().rstrip("=")
-    about = {"redirect_uri": listener.redirect_uri, "state": listener.state, "nonce": nonce}
-    return f"{where}&{urlencode({**about, 'code_challenge': challenge, 'code_challenge_method': 'S256'})}"
+    params = {"redirect_uri": listener.redirect_uri, "state": listener.state, "nonce": nonce}
+    return f"{base_url}&{urlencode({**params, 'code_challenge': challenge, 'code_challenge_method': 'S256'})}"
 
 
-def _save_context(name: str, endpoint: Endpoint, authority: str, key: str, answer: dict[str, Any]) -> None:
-    files = {"cert": answer["certificate"].encode(), "key": key.encode()}
-    if authority:
-        files["ca"] = read_text(authority).encode()
-    kept = {"Host": endpoint.url, "SkipTLSVerify": False, "TLS": contexts.save_tls_files(name, files)}
-    about = {"Description": f"Signed in as {answer['name']}"}
-    contexts.save({"Name": name, "Metadata": about, "Endpoints": {"docker": kept}})
+def _save_context(name: str, endpoint: Endpoint, ca_file: str, key: str, response: dict[str, Any]) -> None:
+    files = {"cert": response["certificate"].encode(), "key": key.encode()}
+    if ca_file:
+        files["ca"] = read_text(ca_file).encode()
+    docker = {"Host": endpoint.url, "SkipTLSVerify": False, "TLS": contexts.save_tls_files(name, files)}
+    metadata = {"Description": f"Signed in as {response['name']}"}
+    contexts.save({"Name": name, "Metadata": metadata, "Endpoints": {"docker": docker}})
 
 
 class _CallbackServer(HTTPServer):
@@ -102,9 +102,9 @@ class _CallbackServer(HTTPServer):
 
     def wait_for_code(self) -> str:
         """Wait for the redirect and return the authorization code. Raises CliError."""
-        end = time.monotonic() + SIGN_IN_TIMEOUT
+        deadline = time.monotonic() + SIGN_IN_TIMEOUT
         while not (self.code or self.failure):
-            self.timeout = end - time.monotonic()
+            self.timeout = deadline - time.monotonic()
             if self.timeout <= 0:
                 raise CliError("nobody signed in within five minutes: try again")
             self.handle_request()
@@ -118,13 +118,13 @@ class _CallbackHandler(BaseHTTPRequestHandler):
     timeout = 5.0  # seconds to wait on an idle connection
 
     def do_GET(self) -> None:
-        given = {name: values[0] for name, values in parse_qs(urlsplit(self.path).query).items()}
-        if not hmac.compare_digest(given.get("state", "").encode(), self.server.state.encode()):
+        params = {name: values[0] for name, values in parse_qs(urlsplit(self.path).query).items()}
+        if not hmac.compare_digest(params.get("state", "").encode(), self.server.state.encode()):
             self.send_error(404)
             return
-        self.server.code = given.get("code", "")
+        self.server.code = params.get("code", "")
         if not self.server.code:
-            self.server.failure = given.get("error_description") or given.get("error") or "it gives no reason"
+            self.server.failure = params.get("error_description") or params.get("error") or "it gives no reason"
         text = (_SUCCESS_PAGE if self.server.code else _FAILURE_PAGE).encode()
         self.send_response(200)
         for name, value in (

@@ -43,20 +43,20 @@ _SETTING_NAMES = {field: field.replace("_", "-") for field in Limits._fields}  #
 _current = Limits()
 
 
-def parse_limits(given: Mapping[str, int]) -> Limits:
+def parse_limits(overrides: Mapping[str, int]) -> Limits:
     """Return the default limits with the setting's overrides applied. Raises InvalidArgument."""
-    for name, value in given.items():
+    for name, value in overrides.items():
         if name not in _SETTING_NAMES.values():
             raise InvalidArgument(f"unknown limit {name!r}: known are {', '.join(_SETTING_NAMES.values())}")
         if value < 1:
             raise InvalidArgument(f"invalid limit {name}={value}: use a number from 1 on")
-    return Limits(**{field: given[name] for field, name in _SETTING_NAMES.items() if name in given})
+    return Limits(**{field: overrides[name] for field, name in _SETTING_NAMES.items() if name in overrides})
 
 
-def configure_limits(given: Mapping[str, int]) -> None:
+def configure_limits(overrides: Mapping[str, int]) -> None:
     """Set the process-wide limits. Call this once at startup."""
     global _current
-    _current = parse_limits(given)
+    _current = parse_limits(overrides)
 
 
 def current_limits() -> Limits:
@@ -68,12 +68,13 @@ def range_violation(number: int, allowed: range) -> str:
     return "" if number in allowed else f"{number} is no number from {allowed[0]} to {allowed[-1]}"
 
 
-def check_limit(name: str, value: int, what: str, *, times: int = 1) -> None:
-    """Raise InvalidArgument if `value` exceeds the limit `name` multiplied by `times`. `what` starts the message."""
+def check_limit(name: str, value: int, description: str, *, times: int = 1) -> None:
+    """Raise InvalidArgument if `value` exceeds the limit `name` multiplied by `times`. `description` starts the message."""
     limit = getattr(_current, name) * times
     if value > limit:
         raise InvalidArgument(
-            f"{what}, and the limit is {limit}: ask for less, or raise it by the daemon's setting --limits {_SETTING_NAMES[name]}=NUMBER"
+            f"{description}, and the limit is {limit}: ask for less, "
+            f"or raise it by the daemon's setting --limits {_SETTING_NAMES[name]}=NUMBER"
         )
 
 

@@ -36,8 +36,8 @@ def _should_log(record: logging.LogRecord) -> bool:
     from aiohttp.http_exceptions import HttpProcessingError
     from aiohttp.web import RequestPayloadError
 
-    own = (InvalidStateError, HttpProcessingError, RequestPayloadError)
-    return not (record.exc_info and isinstance(record.exc_info[1], own))
+    ignored = (InvalidStateError, HttpProcessingError, RequestPayloadError)
+    return not (record.exc_info and isinstance(record.exc_info[1], ignored))
 
 
 def configure(level: str, component: str) -> None:

@@ -21,7 +21,6 @@ _MASK = "***@"
 
 
 def mask_credentials(text: str) -> str:
-    """Return `text` with the credentials in its URLs masked."""
     return _UP_TO_LAST_AT.sub(lambda line: _USERINFO.sub(_MASK, line[0]), text) if "://" in text else text
 
 
@@ -39,13 +38,13 @@ def mask_nested(value: Any) -> Any:
 
 def sanitize_line(text: str) -> str:
     """Reduce untrusted text to a single line without terminal control characters."""
-    return " ".join("".join(sign if sign.isprintable() else " " for sign in text).split())
+    return " ".join("".join(char if char.isprintable() else " " for char in text).split())
 
 
 def mask_arguments() -> None:
     """Mask credentials in this process's command line, which every user of the machine can read."""
     fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
-    begin, end = (int(field) for field in fields[_ARGV_STAT_FIELDS])
-    shown = ctypes.string_at(begin, end - begin)
-    hidden = _ARGV_USERINFO.sub(lambda found: b"*" * (len(found[0]) - 1) + b"@", shown)
-    ctypes.memmove(begin, hidden, len(shown))
+    start, end = (int(field) for field in fields[_ARGV_STAT_FIELDS])
+    argv = ctypes.string_at(start, end - start)
+    masked = _ARGV_USERINFO.sub(lambda match: b"*" * (len(match[0]) - 1) + b"@", argv)
+    ctypes.memmove(start, masked, len(argv))

@@ -64,60 +64,62 @@ async def run(settings: Settings, start: ManagerStart, updates: IdentityUpdates)
     set_log_node(identity.node_id)
     tls = Tls(identity) if identity.cluster_id else None
     assert identity.keys is not None, "a locked node runs no manager"
-    keys = Vault(identity.keys.cluster, identity.keys.others)
+    vault = Vault(identity.keys.cluster, identity.keys.others)
     async with asyncio.TaskGroup() as group:
-        following = group.create_task(_apply_identity_updates(tls, keys, updates), name="identity")
+        updater = group.create_task(_apply_identity_updates(tls, vault, updates), name="identity")
         await serve_across_migrations(
             settings,
             identity.node_id,
-            lambda placed: _serve(placed, settings, start, tls, keys),
+            lambda effective: _serve(effective, settings, start, tls, vault),
             log_keys(start.identity),
         )
-        following.cancel()
+        updater.cancel()
 
 
-async def _serve(placed: Settings, settings: Settings, start: ManagerStart, tls: Tls | None, keys: Vault) -> None:
-    """Serve from the store that `placed` selects. Raises StoreMoved if the cluster state migrates to another store."""
+async def _serve(effective: Settings, settings: Settings, start: ManagerStart, tls: Tls | None, keys: Vault) -> None:
+    """Serve from the store that `effective` selects. Raises StoreMoved if the cluster state migrates to another store."""
     identity = start.identity
-    opened, measures = open_log(placed, start, tls), LatencyHistograms()
+    backend, histograms = open_log(effective, start, tls), LatencyHistograms()
     async with AsyncExitStack() as stack:
-        store = await stack.enter_async_context(open_store(opened.log, observe=measures.commits.observe))
+        store = await stack.enter_async_context(open_store(backend.log, observe=histograms.commits.observe))
         if tls is None:
             _check_store_ownership(store, identity.node_id)
         vault = keys.with_key_selector(lambda: next((cluster.key for cluster in store.view().all(Cluster)), ""))
-        others = (
-            await stack.enter_async_context(_connect_to_managers(opened.group, identity.node_id, tls))
+        managers = (
+            await stack.enter_async_context(_connect_to_managers(backend.group, identity.node_id, tls))
             if tls
             else NoManagers(store)
         )
-        tickets = TicketsApi(others)
+        tickets = TicketsApi(managers)
         dispatcher = Dispatcher(
             store,
             vault.unseal_secret,
             vault.unlock_key,
-            others,
+            managers,
             lambda: vault.key,
             usage=UsageRecorder(settings.root / "usage"),
             unseal=vault.unseal,
         )
-        context = Context(store, dispatcher, vault, opened.group, identity.node_id, settings.cluster_pools)
+        context = Context(store, dispatcher, vault, backend.group, identity.node_id, settings.cluster_pools)
         migration = MigrationEndpoints(store, settings, identity.node_id)
-        driver = LoopDriver(store, measures.instrument_loops(all_loops(vault=vault, silence=dispatcher.heartbeat_age)))
-        metrics = MetricsEndpoint(store, opened.group, dispatcher, driver, measures, opened.numbers, opened.counts)
+        driver = LoopDriver(
+            store, histograms.instrument_loops(all_loops(vault=vault, silence=dispatcher.heartbeat_age))
+        )
+        metrics = MetricsEndpoint(store, backend.group, dispatcher, driver, histograms, backend.numbers, backend.counts)
         backup = ClusterBackupEndpoints(store, vault, settings, identity.node_id)
         group = await stack.enter_async_context(asyncio.TaskGroup())
         group.create_task(run_periodic_gc(), name="garbage")
         group.create_task(store.wait_for_migration(), name="moved")
-        group.create_task(_sync_snapshot_policy(store, opened.pace), name="pace of snapshots")
-        group.create_task(_compact_removed_kinds(store, opened.forget), name="kinds that are gone")
+        group.create_task(_sync_snapshot_policy(store, backend.pace), name="pace of snapshots")
+        group.create_task(_compact_removed_kinds(store, backend.forget), name="kinds that are gone")
         group.create_task(dispatcher.run(), name="dispatcher")
         group.create_task(driver.run(), name="driver")
         group.create_task(
-            MembershipController(store, opened.group, settings.replace_managers_after).run(), name="members"
+            MembershipController(store, backend.group, settings.replace_managers_after).run(), name="members"
         )
-        own = LocalDaemonClient(settings.socket)
-        group.create_task(GitOpsController(context, own.fetch_project).run(), name="repositories")
-        group.create_task(CredentialRefresher(context, own.log_in).run(), name="accounts for registries")
+        daemon = LocalDaemonClient(settings.socket)
+        group.create_task(GitOpsController(context, daemon.fetch_project).run(), name="repositories")
+        group.create_task(CredentialRefresher(context, daemon.log_in).run(), name="accounts for registries")
         group.create_task(Notifier(context).run(), name="messages")
         group.create_task(CertificateController(context).run(), name="certificates")
         group.create_task(Autoscaler(store, dispatcher.query_loads).run(), name="autoscaling")
@@ -125,25 +127,25 @@ async def _serve(placed: Settings, settings: Settings, start: ManagerStart, tls:
             group.create_task(_bootstrap(store, identity.node_id, settings.cluster_pools), name="bootstrap")
         else:
             group.create_task(
-                _detect_missed_migration(settings, store, opened.group, identity, tls), name="store's place"
+                _detect_missed_migration(settings, store, backend.group, identity, tls), name="store's place"
             )
-            ours = tls_port_routes(opened, context, migration, metrics, tickets)
-            peers = create_peer_app(ours, context, identity.cluster_id)
-            peers.on_shutdown.append(dispatcher.stop)
-            await stack.enter_async_context(serve_peers(peers, identity.listen, tls))
-            await opened.enter()
-        parts = (
+            tls_routes = tls_port_routes(backend, context, migration, metrics, tickets)
+            peer_app = create_peer_app(tls_routes, context, identity.cluster_id)
+            peer_app.on_shutdown.append(dispatcher.stop)
+            await stack.enter_async_context(serve_peers(peer_app, identity.listen, tls))
+            await backend.enter()
+        apis = (
             dispatcher,
             migration,
             backup,
             metrics,
             tickets,
             ReceiversApi(context),
-            RegistryCredentialsApi(context, own.log_in),
+            RegistryCredentialsApi(context, daemon.log_in),
             OidcApi(context, settings),
             WebSettingsApi(context),
         )
-        app = create_local_app([*routes(context), *chain.from_iterable(part.routes() for part in parts)], store)
+        app = create_local_app([*routes(context), *chain.from_iterable(api.routes() for api in apis)], store)
         app.on_shutdown.append(dispatcher.stop)
         settings.manager_socket.parent.mkdir(parents=True, exist_ok=True, mode=0o711)
         await stack.enter_async_context(serve(app, settings.manager_socket))
@@ -152,30 +154,30 @@ async def _serve(placed: Settings, settings: Settings, start: ManagerStart, tls:
 
 
 def tls_port_routes(
-    opened: LogBackend, context: Context, migration: MigrationEndpoints, metrics: MetricsEndpoint, tickets: TicketsApi
+    backend: LogBackend, context: Context, migration: MigrationEndpoints, metrics: MetricsEndpoint, tickets: TicketsApi
 ) -> list[web.RouteDef]:
     """Return the routes of the TLS port, except for certificate issuance. The port's middleware controls access to them."""
-    parts = chain.from_iterable(part.routes() for part in (context.dispatcher, metrics, tickets))
-    return [*opened.routes, *peer_routes(context), *migration.peer_routes(), *parts]
+    shared = chain.from_iterable(api.routes() for api in (context.dispatcher, metrics, tickets))
+    return [*backend.routes, *peer_routes(context), *migration.peer_routes(), *shared]
 
 
-async def _sync_snapshot_policy(store: StateStore, pace: SetSnapshotPolicy) -> None:
+async def _sync_snapshot_policy(store: StateStore, set_policy: SetSnapshotPolicy) -> None:
     """Keep the log's snapshot interval and retention in sync with the cluster spec."""
     events = store.watch()
-    known: RaftConfig | None = None
+    applied: RaftConfig | None = None
     while True:
-        wanted = next((cluster.spec.raft for cluster in store.view().all(Cluster)), RaftConfig())
-        if wanted != known:
-            pace(wanted.snapshot_interval or RaftConfig().snapshot_interval, wanted.keep_old_snapshots or 0)
-            known = wanted
+        config = next((cluster.spec.raft for cluster in store.view().all(Cluster)), RaftConfig())
+        if config != applied:
+            set_policy(config.snapshot_interval or RaftConfig().snapshot_interval, config.keep_old_snapshots or 0)
+            applied = config
         await anext(events)
 
 
-async def _compact_removed_kinds(store: StateStore, forget: Callable[[], None]) -> None:
+async def _compact_removed_kinds(store: StateStore, compact: Callable[[], None]) -> None:
     """Compact the log once the last object of a newer kind is deleted, because an older release could not replay its entries."""
     async for event in store.watch():
         if has_emptied_gated_kind(store.view(), event):
-            forget()
+            compact()
 
 
 def _check_store_ownership(store: StateStore, node_id: str) -> None:
@@ -193,26 +195,26 @@ async def _bootstrap(store: StateStore, node_id: str, pools: Sequence[str]) -> N
 
 
 @asynccontextmanager
-async def _connect_to_managers(group: ConsensusGroup, own: str, tls: Tls) -> AsyncIterator[ConnectedManagers]:
+async def _connect_to_managers(group: ConsensusGroup, local_id: str, tls: Tls) -> AsyncIterator[ConnectedManagers]:
     """Open a client for the other managers, at the addresses that the group reports."""
 
     def leader() -> str | None:
-        return next(("" if m.id == own else m.address or None for m in group.members() if m.leader), None)
+        return next(("" if m.id == local_id else m.address or None for m in group.members() if m.leader), None)
 
     def addresses() -> Sequence[str]:
-        return [member.address for member in group.members() if member.id != own and member.address]
+        return [member.address for member in group.members() if member.id != local_id and member.address]
 
-    others = ConnectedManagers(leader, addresses, lambda: tls.client)
-    async with others.open():
-        yield others
+    managers = ConnectedManagers(leader, addresses, lambda: tls.client)
+    async with managers.open():
+        yield managers
 
 
 async def _detect_missed_migration(
     settings: Settings, store: StateStore, group: ConsensusGroup, identity: Identity, tls: Tls
 ) -> None:
     def is_orphaned() -> bool:
-        led = any(member.leader for member in group.members())
-        return not led or store.view().get(Cluster, identity.cluster_id) is None
+        has_leader = any(member.leader for member in group.members())
+        return not has_leader or store.view().get(Cluster, identity.cluster_id) is None
 
     await poll_store_location(
         settings,

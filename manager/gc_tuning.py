@@ -22,15 +22,15 @@ FULL_GC_INTERVAL_FACTOR = 1000  # wait this many times the duration of the last 
 
 async def run_periodic_gc() -> None:
     """Freeze the existing objects, then run periodic full collections until cancelled."""
-    before = gc.get_threshold()
+    thresholds = gc.get_threshold()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
-    took = 0.0
+    duration = 0.0
     try:
         while True:
-            await asyncio.sleep(max(MIN_FULL_GC_INTERVAL, FULL_GC_INTERVAL_FACTOR * took))
-            began = time.process_time()
+            await asyncio.sleep(max(MIN_FULL_GC_INTERVAL, FULL_GC_INTERVAL_FACTOR * duration))
+            start = time.process_time()
             gc.collect()
-            took = time.process_time() - began
+            duration = time.process_time() - start
     finally:
-        gc.set_threshold(*before)
+        gc.set_threshold(*thresholds)

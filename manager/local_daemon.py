@@ -25,23 +25,23 @@ class LocalDaemonClient:
     def __init__(self, socket: Path) -> None:
         self._socket = socket
 
-    async def fetch_project(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
+    async def fetch_project(self, request: FetchProjectRequest) -> FetchProjectResponse:
         """Fetch the compose project from a git repository."""
         return msgspec.json.decode(
-            await self._post(REPOSITORY_PATH, msgspec.json.encode(wanted), FETCH_TIMEOUT), type=FetchProjectResponse
+            await self._post(REPOSITORY_PATH, msgspec.json.encode(request), FETCH_TIMEOUT), type=FetchProjectResponse
         )
 
     async def log_in(self, header: str) -> str:
         """Verify X-Registry-Auth credentials with their registry. Return the identity token that it issues, or "". Raises Unauthorized."""
-        answer = await self._post("/auth", msgspec.json.encode(parse_header(header, dict[str, str])), LOGIN_TIMEOUT)
-        return str(msgspec.json.decode(answer, type=dict[str, str]).get("IdentityToken", ""))
+        response = await self._post("/auth", msgspec.json.encode(parse_header(header, dict[str, str])), LOGIN_TIMEOUT)
+        return str(msgspec.json.decode(response, type=dict[str, str]).get("IdentityToken", ""))
 
-    async def _post(self, path: str, body: bytes, patience: float) -> bytes:
-        limit = aiohttp.ClientTimeout(total=patience)
+    async def _post(self, path: str, body: bytes, timeout: float) -> bytes:
+        limits = aiohttp.ClientTimeout(total=timeout)
         headers = {"Content-Type": "application/json"}
         connector = aiohttp.UnixConnector(str(self._socket))
         try:
-            async with aiohttp.ClientSession(connector=connector, timeout=limit, headers=headers) as session:
+            async with aiohttp.ClientSession(connector=connector, timeout=limits, headers=headers) as session:
                 status, data = await _post_when_listening(session, f"http://node{path}", body)
         except (aiohttp.ClientError, OSError) as error:
             reason = str(error) or type(error).__name__
@@ -54,12 +54,12 @@ class LocalDaemonClient:
 
 
 async def _post_when_listening(session: aiohttp.ClientSession, url: str, body: bytes) -> tuple[int, bytes]:
-    end = time.monotonic() + STARTUP_TIMEOUT
+    deadline = time.monotonic() + STARTUP_TIMEOUT
     while True:
         try:
             async with session.post(url, data=body) as response:
                 return response.status, await response.read()
         except aiohttp.ClientConnectorError:
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 raise
             await asyncio.sleep(RETRY_DELAY)

@@ -64,22 +64,22 @@ def log_keys(identity: Identity) -> Sequence[bytes]:
     return [identity.keys.log] if identity.keys and identity.keys.log else []
 
 
-def _open_raft_log(folder: Path, start: ManagerStart, tls: Tls | None) -> LogBackend:
+def _open_raft_log(directory: Path, start: ManagerStart, tls: Tls | None) -> LogBackend:
     from manager.store.raft.log import RaftLog
 
     identity = start.identity
     keys = log_keys(identity)
     if tls is None:
-        log = RaftLog(folder, identity.node_id, keys=keys)
+        log = RaftLog(directory, identity.node_id, keys=keys)
         return LogBackend(log, log, numbers=log.stats, pace=log.set_snapshot_policy, forget=log.force_compaction)
     from manager.store.raft.joining import become_member, join_route
     from manager.store.raft.peers import Peers
     from manager.store.raft.seeding import activate_staged_log
 
-    activate_staged_log(folder, keys)  # if a backup was restored on this node
+    activate_staged_log(directory, keys)  # if a backup was restored on this node
     peers = Peers(identity.node_id, identity.advertise, context=lambda: tls.client, identify=_peer_node_id)
     log = RaftLog(
-        folder,
+        directory,
         identity.node_id,
         address=identity.advertise,
         joins=True,  # only standalone nodes bootstrap; here, an empty disk means data loss

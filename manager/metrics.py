@@ -63,11 +63,11 @@ class TimedLoop:
         self.keys, self.start = loop.keys, loop.start  # hot path: bound directly, without a wrapper
 
     def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
-        begin = time.perf_counter()
+        started = time.perf_counter()
         try:
             return self._loop.reconcile(view, key)
         finally:
-            self._histogram.observe(time.perf_counter() - begin)
+            self._histogram.observe(time.perf_counter() - started)
 
 
 @dataclass(frozen=True)
@@ -82,7 +82,7 @@ class LatencyHistograms:
 
 
 class MetricsEndpoint:
-    """Serves the metrics endpoint on both of the manager's servers. `numbers` and `counts` are given only for a Raft log."""
+    """Serves the metrics endpoint on both of the manager's servers. The statistics callbacks are set only for a Raft log."""
 
     def __init__(
         self,
@@ -115,9 +115,9 @@ class MetricsEndpoint:
             _add_raft_metrics(page, self._raft_stats())
         if self._transport_stats is not None:
             _add_transport_metrics(page, self._transport_stats())
-        own = MetricsPage("shoal_manager_")
-        own.add_process_metrics()
-        return web.Response(body=page.render() + own.render(), headers={"Content-Type": CONTENT_TYPE})
+        process = MetricsPage("shoal_manager_")
+        process.add_process_metrics()
+        return web.Response(body=page.render() + process.render(), headers={"Content-Type": CONTENT_TYPE})
 
     def _add_cluster_metrics(self, page: MetricsPage, view: View) -> None:
         page.gauge("revision", "Newest commit that this manager's view holds", view.revision)
@@ -129,17 +129,17 @@ class MetricsEndpoint:
         )
         down = {node_name(node): 1.0 for node in view.all(Node) if node.status.state == "down"}
         page.gauges("node_down", "1 for each node that is down; the others have no value", "node", down)
-        ends = {one.spec.name: one.until.timestamp() for one in view.all(WebCertificate) if one.chain}
-        page.gauges("web_certificate_not_after_seconds", "End of certificates for web addresses", "name", ends)
-        failing = {one.spec.name: float(bool(one.trouble)) for one in view.all(RegistryAccount)}
+        expiries = {obj.spec.name: obj.until.timestamp() for obj in view.all(WebCertificate) if obj.chain}
+        page.gauges("web_certificate_not_after_seconds", "End of certificates for web addresses", "name", expiries)
+        failing = {obj.spec.name: float(bool(obj.trouble)) for obj in view.all(RegistryAccount)}
         page.gauges("registry_account_failing", "1 if the account for a registry fails", "registry", failing)
         moving = any(cluster.rebalancing for cluster in view.all(Cluster))
         page.gauge("rebalancing", "1 while tasks move to other nodes, or are about to", moving)
-        copies = {home.spec.name: home for home in view.all(VolumeHome) if home.spec.copies}
-        missing = {name: float(home.spec.copies - _count_current_replicas(home)) for name, home in copies.items()}
+        replicated = {p.spec.name: p for p in view.all(VolumeHome) if p.spec.copies}
+        missing = {name: float(p.spec.copies - _count_current_replicas(p)) for name, p in replicated.items()}
         page.gauges("volume_copies_missing", "Copies that a volume should have, and has not", "volume", missing)
-        taken = {name: newest for name, home in copies.items() if (newest := _newest_replica_time(home))}
-        page.gauges("volume_copied_seconds", "The moment of which a volume's newest copy is", "volume", taken)
+        snapshot_times = {name: newest for name, p in replicated.items() if (newest := _newest_replica_time(p))}
+        page.gauges("volume_copied_seconds", "The moment of which a volume's newest copy is", "volume", snapshot_times)
         reachable = Counter("reachable" if m.reachable else "unreachable" for m in self._group.members())
         page.gauges(
             "managers", "Managers in the group, as this one sees them", "reachability", ZERO_MANAGER_COUNTS | reachable
@@ -154,36 +154,39 @@ class MetricsEndpoint:
         page.gauges("loop_backlog", "Keys that the leader's loops have to look at", "loop", self._driver.backlog())
 
 
-def _count_current_replicas(home: VolumeHome) -> int:
-    return min(sum(has_current_replica(home, id) for id in home.copies), home.spec.copies)
+def _count_current_replicas(placement: VolumeHome) -> int:
+    return min(sum(has_current_replica(placement, id) for id in placement.copies), placement.spec.copies)
 
 
-def _newest_replica_time(home: VolumeHome) -> float:
+def _newest_replica_time(placement: VolumeHome) -> float:
     """Return the Unix time of the newest up-to-date replica, or 0 if there is none."""
-    return max((home.states[id].taken.timestamp() for id in home.copies if has_current_replica(home, id)), default=0.0)
+    return max(
+        (placement.states[id].taken.timestamp() for id in placement.copies if has_current_replica(placement, id)),
+        default=0.0,
+    )
 
 
-def _add_raft_metrics(page: MetricsPage, numbers: RaftStats) -> None:
+def _add_raft_metrics(page: MetricsPage, stats: RaftStats) -> None:
     values: Mapping[str, tuple[str, float]] = {
-        "term": ("Term", numbers.term),
-        "commit_index": ("Newest entry that is committed", numbers.commit),
-        "applied_index": ("Newest entry that this manager's view holds", numbers.applied),
-        "last_index": ("Newest entry in this manager's log", numbers.last),
-        "snapshot_index": ("Newest entry in the snapshot", numbers.snapshot),
-        "proposals_waiting": ("Changes of this manager that are not committed yet", numbers.waiting),
-        "log_bytes": ("Write-ahead log on the disk", numbers.log_bytes),
-        "snapshot_bytes": ("Snapshots on the disk", numbers.snapshot_bytes),
+        "term": ("Term", stats.term),
+        "commit_index": ("Newest entry that is committed", stats.commit),
+        "applied_index": ("Newest entry that this manager's view holds", stats.applied),
+        "last_index": ("Newest entry in this manager's log", stats.last),
+        "snapshot_index": ("Newest entry in the snapshot", stats.snapshot),
+        "proposals_waiting": ("Changes of this manager that are not committed yet", stats.waiting),
+        "log_bytes": ("Write-ahead log on the disk", stats.log_bytes),
+        "snapshot_bytes": ("Snapshots on the disk", stats.snapshot_bytes),
     }
     for name, (help, value) in values.items():
         page.gauge(f"raft_{name}", help, value)
-    page.gauge("raft_leads", "1 where this manager leads in this term", numbers.leads)
-    page.gauge("raft_has_leader", "1 where this manager knows a leader", bool(numbers.leader))
+    page.gauge("raft_leads", "1 where this manager leads in this term", stats.leads)
+    page.gauge("raft_has_leader", "1 where this manager knows a leader", bool(stats.leader))
 
 
-def _add_transport_metrics(page: MetricsPage, counts: TransportStats) -> None:
-    named = {("sent",): counts.sent, ("received",): counts.received, ("dropped",): counts.dropped}
-    page.counters("raft_messages", "Messages between managers", ("outcome",), named.items())
-    bad = {("unknown",): counts.unknown, ("refused",): counts.refused}
+def _add_transport_metrics(page: MetricsPage, stats: TransportStats) -> None:
+    outcomes = {("sent",): stats.sent, ("received",): stats.received, ("dropped",): stats.dropped}
+    page.counters("raft_messages", "Messages between managers", ("outcome",), outcomes.items())
+    bad = {("unknown",): stats.unknown, ("refused",): stats.refused}
     page.counters(
         "raft_messages_bad", "Messages of unknown kinds, and refused messages and streams", ("reason",), bad.items()
     )
@@ -191,26 +194,27 @@ def _add_transport_metrics(page: MetricsPage, counts: TransportStats) -> None:
 
 def _add_service_metrics(page: MetricsPage, view: View, failed: Mapping[str, int]) -> None:
     """Add per-service metrics. `failed` counts tasks by service ID. Task gauges exclude jobs, and completed tasks are not desired."""
-    found = {
+    by_service = {
         service.spec.name: count_service_tasks(view, service) for service in view.all(Service) if not is_job(service)
     }
     for name, help, count in _TASK_GAUGES:
-        page.gauges(f"service_tasks_{name}", help, "service", {service: count(now) for service, now in found.items()})
+        page.gauges(
+            f"service_tasks_{name}", help, "service", {service: count(counts) for service, counts in by_service.items()}
+        )
     waiting = {
         service.spec.name: float(awaits_approval(service)) for service in view.all(Service) if service.spec.canary
     }
     page.gauges("service_awaits_approval", "Whether an update waits for approval", "service", waiting)
     _add_job_metrics(page, [service for service in view.all(Service) if service.spec.schedule])
     _add_autoscale_metrics(page, [*autoscaled_services(view)])
-    known = [((service.spec.name,), float(failed.get(service.id, 0))) for service in view.all(Service)]
-    page.counters("service_tasks_failed", "Failed tasks that nodes told this manager of", ("service",), known)
+    failures = [((service.spec.name,), float(failed.get(service.id, 0))) for service in view.all(Service)]
+    page.counters("service_tasks_failed", "Failed tasks that nodes told this manager of", ("service",), failures)
 
 
 def _add_job_metrics(page: MetricsPage, scheduled: list[Service]) -> None:
-    """Add the metrics of scheduled jobs."""
     statuses = {service.spec.name: service.job_status for service in scheduled if service.job_status}
     due = {name: status.next_run.timestamp() for name, status in statuses.items() if status.next_run}
-    ends = {
+    successes = {
         name: max(
             (run.ended_at.timestamp() for run in status.runs if run.state == COMPLETE and run.ended_at), default=0.0
         )
@@ -218,12 +222,11 @@ def _add_job_metrics(page: MetricsPage, scheduled: list[Service]) -> None:
     }
     failed = {service.spec.name: float(bool(last_run_error(service))) for service in scheduled}
     page.gauges("job_next_run_seconds", "When a job runs next by its schedule", "service", due)
-    page.gauges("job_last_success_seconds", "When its newest run ended that went well", "service", ends)
+    page.gauges("job_last_success_seconds", "When its newest run ended that went well", "service", successes)
     page.gauges("job_failed", "1 where its last run failed", "service", failed)
 
 
 def _add_autoscale_metrics(page: MetricsPage, services: list[Service]) -> None:
-    """Add the metrics of autoscaled services."""
     rules = {service.spec.name: service.spec.autoscale for service in services if service.spec.autoscale}
     unknown = {service.spec.name: float(bool(service.scaling and service.scaling.trouble)) for service in services}
     page.gauges(

@@ -64,27 +64,27 @@ def _optimize_imports() -> None:
     """
     gc.disable()
     sys.modules["rich"] = None  # type: ignore[assignment]
-    authorities, os.environ["SSL_CERT_FILE"] = os.environ.get("SSL_CERT_FILE"), os.devnull
+    cert_file, os.environ["SSL_CERT_FILE"] = os.environ.get("SSL_CERT_FILE"), os.devnull
     import aiohttp  # noqa: F401
     import structlog  # noqa: F401
 
     del sys.modules["rich"], os.environ["SSL_CERT_FILE"]
-    if authorities is not None:
-        os.environ["SSL_CERT_FILE"] = authorities
+    if cert_file is not None:
+        os.environ["SSL_CERT_FILE"] = cert_file
 
 
 def _dispatch() -> int:
     """Run the `daemon`, `manager` or `relay` (for published ports) process named by the first argument, or otherwise the CLI."""
-    word = sys.argv[1] if len(sys.argv) > 1 else ""
-    if word == "daemon":
+    process = sys.argv[1] if len(sys.argv) > 1 else ""
+    if process == "daemon":
         del sys.argv[1]
         return daemon()
-    if word == "manager":
+    if process == "manager":
         _optimize_imports()
         from shoal.daemon import manager_main
 
         return manager_main(sys.argv[2:])
-    if word == "relay":
+    if process == "relay":
         from worker.network.relay.process import main as relay
 
         return relay(sys.argv[2:])

@@ -48,8 +48,8 @@ def main(argv: Sequence[str]) -> int:
         settings, check = load_settings(argv)
         mask_arguments()
         if check:
-            shown = msgspec.json.encode(mask_nested(msgspec.json.decode(encode(settings))))
-            sys.stdout.write(msgspec.json.format(shown, indent=2).decode() + "\n")
+            masked = msgspec.json.encode(mask_nested(msgspec.json.decode(encode(settings))))
+            sys.stdout.write(msgspec.json.format(masked, indent=2).decode() + "\n")
             return 0
         if os.geteuid() != 0:
             raise ShoalError("shoald needs root: it creates namespaces, mounts and network interfaces")
@@ -74,8 +74,8 @@ def main(argv: Sequence[str]) -> int:
 
 def _raise_nofile_limit() -> None:
     """Raise the open file limit to the hard limit, as every container and connection needs some. Containers have their own limits."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def manager_main(argv: Sequence[str]) -> int:
@@ -148,9 +148,9 @@ async def _run_until_signal(work: Awaitable[None]) -> None:
         task.cancel()
 
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop)
-    tidying = asyncio.create_task(memory.trim_heap_periodically())
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signum, stop)
+    trimmer = asyncio.create_task(memory.trim_heap_periodically())
     try:
         await task
     except asyncio.CancelledError:
@@ -159,7 +159,7 @@ async def _run_until_signal(work: Awaitable[None]) -> None:
     except BaseExceptionGroup as group:
         _raise_user_error(group)
     finally:
-        tidying.cancel()
+        trimmer.cancel()
 
 
 def _raise_user_error(group: BaseExceptionGroup[BaseException]) -> None:
@@ -171,25 +171,25 @@ def _raise_user_error(group: BaseExceptionGroup[BaseException]) -> None:
 
 
 @contextmanager
-def _lock_directory(name: str, folder: Path, mode: int) -> Iterator[None]:
+def _lock_directory(name: str, directory: Path, mode: int) -> Iterator[None]:
     """Lock a directory for this daemon's exclusive use and set its mode, even if it already exists.
 
     Raises Conflict if another daemon holds the lock, and Unavailable if the directory is unusable.
     """
     try:
-        folder.mkdir(parents=True, exist_ok=True, mode=mode)
-        folder.chmod(mode)
-        lock = open(folder / "lock", "w")  # noqa: SIM115 - closed below
+        directory.mkdir(parents=True, exist_ok=True, mode=mode)
+        directory.chmod(mode)
+        lock = open(directory / "lock", "w")  # noqa: SIM115 - closed below
         os.fchmod(lock.fileno(), 0o600)  # anyone who can open it could lock it and block the daemon
     except OSError as error:
         raise Unavailable(
-            f"the {name} folder {folder} cannot be used ({error.strerror}): choose another one by --{name}"
+            f"the {name} folder {directory} cannot be used ({error.strerror}): choose another one by --{name}"
         ) from None
     with lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(
-                f"another shoald already uses the {name} folder {folder}: stop it or choose another --{name}"
+                f"another shoald already uses the {name} folder {directory}: stop it or choose another --{name}"
             ) from None
         yield

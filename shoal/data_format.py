@@ -30,20 +30,20 @@ def check_data_format(root: Path) -> None:
     """Check the directory's format stamp and update it. Raises Conflict if the format is newer than this release supports."""
     path = root / "format.json"
     try:
-        found: FormatStamp | None = msgspec.json.decode(path.read_bytes(), type=FormatStamp)
+        stamp: FormatStamp | None = msgspec.json.decode(path.read_bytes(), type=FormatStamp)
     # missing, or corrupted by a power failure; the data was readable until then
     except (FileNotFoundError, msgspec.MsgspecError):
-        found = FormatStamp() if (root / "swarm").exists() else None
-    if found is not None and found.format > FORMAT_VERSION:
+        stamp = FormatStamp() if (root / "swarm").exists() else None
+    if stamp is not None and stamp.format > FORMAT_VERSION:
         raise Conflict(
-            f"the root folder {root} was written by Shoal {found.shoal}, in a format that this version ({VERSION}) does not know. "
-            f"Nothing was changed: install Shoal {found.shoal} or a newer version, or choose another folder by --root"
+            f"the root folder {root} was written by Shoal {stamp.shoal}, in a format that this version ({VERSION}) does not know. "
+            f"Nothing was changed: install Shoal {stamp.shoal} or a newer version, or choose another folder by --root"
         )
-    if found == (now := FormatStamp(FORMAT_VERSION, VERSION)):
+    if stamp == (current := FormatStamp(FORMAT_VERSION, VERSION)):
         return
-    if found is not None:
-        log.info("the data of another version is used as it is", written_by=found.shoal, version=VERSION)
+    if stamp is not None:
+        log.info("the data of another version is used as it is", written_by=stamp.shoal, version=VERSION)
     try:
-        write_file(path, msgspec.json.encode(now))
+        write_file(path, msgspec.json.encode(current))
     except OSError as error:  # a full disk must not keep the daemon from managing its containers
         log.warning("the format of the root folder could not be noted", error=str(error))

@@ -19,8 +19,8 @@ def limit_malloc_arenas() -> None:
 async def trim_heap_periodically() -> None:
     """Call malloc_trim periodically, forever. Bursts of work fragment the heap, and glibc would otherwise keep the freed memory."""
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    pause = _FIRST_TRIM_DELAY
+    delay = _FIRST_TRIM_DELAY
     while trim:
-        await asyncio.sleep(pause)
+        await asyncio.sleep(delay)
         await asyncio.to_thread(trim, 0)
-        pause = _TRIM_INTERVAL
+        delay = _TRIM_INTERVAL

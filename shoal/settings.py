@@ -105,14 +105,14 @@ SETTING_HELP = {
 
 def load_settings(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> tuple[Settings, bool]:
     """Return the settings from all sources and whether --check was given. Raises InvalidArgument."""
-    known = build_parser()
-    given, unknown = known.parse_known_args(argv)
+    parser = build_parser()
+    args, unknown = parser.parse_known_args(argv)
     if unknown and not unknown[0].startswith("-"):
-        known.error(f"options alone are possible, not {unknown[0]!r}")
+        parser.error(f"options alone are possible, not {unknown[0]!r}")
     if unknown:
         names = [f"--{field.encode_name}" for field in msgspec.structs.fields(Settings)]
-        known.error(f"unknown option {unknown[0]}{_suggestion(unknown[0].partition('=')[0], names)}")
-    flags = vars(given)
+        parser.error(f"unknown option {unknown[0]}{_suggestion(unknown[0].partition('=')[0], names)}")
+    flags = vars(args)
     check = bool(flags.pop("check"))
     environ = os.environ if environ is None else environ
     path = flags.pop("config") or environ.get("SHOAL_CONFIG_FILE")
@@ -174,9 +174,9 @@ def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
     return {names[key]: value for key, value in raw.items()}
 
 
-def _suggestion(word: str, known: Collection[str]) -> str:
-    near = closest_match(word, known)
-    return f": did you mean {near}?" if near else ": `shoald --help` shows all"
+def _suggestion(word: str, names: Collection[str]) -> str:
+    closest = closest_match(word, names)
+    return f": did you mean {closest}?" if closest else ": `shoald --help` shows all"
 
 
 def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
@@ -191,13 +191,13 @@ def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
 
 def _build_settings(values: dict[str, Any]) -> Settings:
     fields = {f.name: f for f in msgspec.structs.fields(Settings)}
-    ready = {}
+    encoded = {}
     for name, value in values.items():
         if _is_map(fields[name]) and isinstance(value, list):
             value = dict(_parse_key_value(name, item) for item in value)
-        ready[fields[name].encode_name] = str(Path(value).absolute()) if fields[name].type is Path else value
+        encoded[fields[name].encode_name] = str(Path(value).absolute()) if fields[name].type is Path else value
     try:
-        return convert(ready)
+        return convert(encoded)
     except msgspec.ValidationError as error:
         raise InvalidArgument(f"invalid setting: {error}") from None
 
@@ -272,9 +272,9 @@ def _check_socket(path: Path) -> None:
         )
 
 
-def _check_choice(name: str, value: str, known: Sequence[str]) -> None:
-    if value not in known:
-        raise InvalidArgument(f"invalid {name} {value!r}: known are {', '.join(known)}")
+def _check_choice(name: str, value: str, choices: Sequence[str]) -> None:
+    if value not in choices:
+        raise InvalidArgument(f"invalid {name} {value!r}: known are {', '.join(choices)}")
 
 
 def _check_audit_log(text: str) -> None:
@@ -292,14 +292,14 @@ def _check_web_log(text: str) -> None:
 
 def _check_store(settings: Settings) -> None:
     check_store(settings.store, settings.store_prefix)
-    given = [name for name in ("store_ca", "store_cert", "store_key") if getattr(settings, name)]
+    configured = [name for name in ("store_ca", "store_cert", "store_key") if getattr(settings, name)]
     if bool(settings.store_cert) != bool(settings.store_key):
         raise InvalidArgument(
             "a certificate for etcd needs its private key: give --store-cert and --store-key together"
         )
     if settings.store_cert and not settings.store_ca:
         raise InvalidArgument("a certificate for etcd is of use over TLS only: give --store-ca too")
-    for name in given:
+    for name in configured:
         if not Path(getattr(settings, name)).is_file():
             raise InvalidArgument(f"{name.replace('_', '-')} {getattr(settings, name)!r} is not a file")
 
@@ -315,13 +315,13 @@ def _check_registry(settings: Settings) -> None:
     if all(address.is_loopback for address in listen_addresses(settings.registry)):
         return
     for name in ("registry_users", "registry_cert", "registry_key"):
-        shown = name.replace("_", "-")
+        flag = name.replace("_", "-")
         if name == "registry_users" and not settings.registry_users and is_in_cluster(settings.root):
             continue  # the cluster's users can authenticate
         if not getattr(settings, name):
-            raise InvalidArgument(f"a registry that listens beyond loopback needs TLS and accounts: give --{shown} too")
+            raise InvalidArgument(f"a registry that listens beyond loopback needs TLS and accounts: give --{flag} too")
         if not Path(getattr(settings, name)).is_file():
-            raise InvalidArgument(f"{shown} {getattr(settings, name)!r} is not a file")
+            raise InvalidArgument(f"{flag} {getattr(settings, name)!r} is not a file")
     if not settings.registry_users:
         return
     try:

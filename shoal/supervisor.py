@@ -71,12 +71,12 @@ class ManagerSupervisor:
     async def _run_child(self, start: ManagerStart) -> None:
         """Run one child until it exits or the desired state changes."""
         clock = asyncio.get_running_loop().time
-        began = clock()
+        started_at = clock()
         self._idle.clear()
         process = await self._spawn(start)
-        ended, changed = (asyncio.ensure_future(wait) for wait in (process.wait(), self._changed.wait()))
+        exited, changed = (asyncio.ensure_future(wait) for wait in (process.wait(), self._changed.wait()))
         try:
-            await asyncio.wait((ended, changed), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((exited, changed), return_when=asyncio.FIRST_COMPLETED)
         finally:
             changed.cancel()
             self._stdin = None
@@ -85,7 +85,7 @@ class ManagerSupervisor:
             self._idle.set()
         if self._changed.is_set():
             return
-        if clock() - began > _BACKOFF_RESET_UPTIME:
+        if clock() - started_at > _BACKOFF_RESET_UPTIME:
             self._backoff.reset()
         log.error("the manager ended, starting it again", code=process.returncode, delay=self._backoff.delay)
         await self._wait_before_restart()

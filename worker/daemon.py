@@ -92,72 +92,74 @@ log = structlog.get_logger()
 
 
 async def run(settings: Settings, membership: Membership) -> None:
-    """Run this node's worker until cancelled."""
+    """Run this node's worker until canceled."""
     nft.reserve_low_fds()
     async with AsyncExitStack() as stack:
         manager = await stack.enter_async_context(ManagerApi(settings, membership))
         engine = await stack.enter_async_context(_open_engine(settings, manager, membership))
-        measures = SessionMetrics()
+        session_metrics = SessionMetrics()
         routes = _shared_routes(engine, manager, membership)
         lease = VolumeLease(engine, lambda: membership.node_id)
-        promises = PeerLeaseServer(
+        lease_server = PeerLeaseServer(
             settings.root / "session" / "promises",
             lambda: membership.node_id,
             lambda: lease.placements,
             lambda: session.is_manager_reachable,
         )
-        copies = VolumeReplicator(
-            engine, lambda: membership.node_id, lease.wait_for_first_ack, promises.wait_until_promotable
+        replicator = VolumeReplicator(
+            engine, lambda: membership.node_id, lease.wait_for_first_ack, lease_server.wait_until_promotable
         )
-        saving = BackupService(engine, copies, membership)
-        health = NodeChecker(engine.settings, membership, more=saving.findings)
-        lines = create_audit_queue(settings.audit_log)
-        audit = AuditLog(lines, membership) if lines else None
-        of_others = backups.backup_routes(PeerBackupHandler(saving.backups, engine))
-        tunnel = await stack.enter_async_context(run_tunnel_server(engine, [*routes, *of_others], audit))
+        backup_service = BackupService(engine, replicator, membership)
+        checker = NodeChecker(engine.settings, membership, more=backup_service.findings)
+        audit_queue = create_audit_queue(settings.audit_log)
+        audit = AuditLog(audit_queue, membership) if audit_queue else None
+        peer_backup_routes = backups.backup_routes(PeerBackupHandler(backup_service.backups, engine))
+        tunnel = await stack.enter_async_context(run_tunnel_server(engine, [*routes, *peer_backup_routes], audit))
         pool = TunnelPool(membership, tunnel.connect)
         stack.push_async_callback(pool.close)
         users = UserAuthenticator(manager, membership)
-        over_tcp = any(host.startswith("tcp://") for host in settings.hosts)
-        tls = ApiTls(settings, membership, manager) if over_tcp else None
-        own = local_only_routes(engine, manager, membership, measures, health, pool, saving, copies)
-        roles = ApiAuthenticator(users, tls).authenticate if tls else authenticate_local
-        page = (
+        has_tcp = any(host.startswith("tcp://") for host in settings.hosts)
+        tls = ApiTls(settings, membership, manager) if has_tcp else None
+        local_routes = local_only_routes(
+            engine, manager, membership, session_metrics, checker, pool, backup_service, replicator
+        )
+        authenticate = ApiAuthenticator(users, tls).authenticate if tls else authenticate_local
+        public = (
             PublicEndpoints(users, page=settings.dashboard).dispatch
             if settings.dashboard or settings.oidc_issuer
             else None
         )
-        app = server.create_api_app([*own, *routes], roles, audit, page)
+        app = server.create_api_app([*local_routes, *routes], authenticate, audit, public)
         app.middlewares.append(TunnelProxy(manager.get, membership, pool).middleware)
         app.middlewares.append(DeployAccessControl(engine, manager.get).authorize)
         stack.push_async_callback(engine.containers.stop_on_host_shutdown)
         async with asyncio.TaskGroup() as group:
-            if lines:
-                group.create_task(lines.run(), name="audit log")
+            if audit_queue:
+                group.create_task(audit_queue.run(), name="audit log")
             group.create_task(engine.containers.run(), name="containers")
             group.create_task(PeerLeaseClient(lease, engine.sharing.peers).run(), name="ask for promises")
             session = ManagerSession(
                 engine,
                 membership,
-                measures=measures,
+                measures=session_metrics,
                 sharing=engine.sharing,
                 hold=engine.registry.set_desired,
                 leaving=VolumeRemover(engine.volumes),
-                checkup=health.run_checks,
+                checkup=checker.run_checks,
                 usage=UsageReporter(engine),
-                plans=saving.set_desired,
+                plans=backup_service.set_desired,
                 lease=lease,
-                volumes=TaskVolumes(engine, copies, lambda: membership.node_id, saving.states),
+                volumes=TaskVolumes(engine, replicator, lambda: membership.node_id, backup_service.states),
             )
             group.create_task(session.run(), name="session")
-            group.create_task(copies.run(), name="copies of volumes")
-            for_nodes = [*copies.routes(), promises.route(), *saving.routes()]
-            group.create_task(engine.sharing.run(tunnel.serve, for_nodes), name="shared cache")
+            group.create_task(replicator.run(), name="copies of volumes")
+            peer_routes = [*replicator.routes(), lease_server.route(), *backup_service.routes()]
+            group.create_task(engine.sharing.run(tunnel.serve, peer_routes), name="shared cache")
             group.create_task(engine.registry.run([audit.record_request] if audit else [], users), name="registry")
             group.create_task(engine.builder.run(), name="build cache")
             group.create_task(relay_cluster_events(engine.events, manager), name="cluster events")
             group.create_task(users.run(), name="users")
-            group.create_task(saving.run(), name="backups")
+            group.create_task(backup_service.run(), name="backups")
             if tls is not None:
                 group.create_task(supervise("clients' certificates", tls.run), name="clients' certificates")
             async with server.serve_api(app, settings, tls):
@@ -170,67 +172,72 @@ async def run(settings: Settings, membership: Membership) -> None:
 async def _open_engine(settings: Settings, manager: ManagerApi, membership: Membership) -> AsyncIterator[Engine]:
     """Start the engine's components in dependency order, and close them in reverse order on exit."""
     events, managers = EventBus(), RetryingManagerClient(manager, membership)
-    parts = Engine(
+    engine = Engine(
         settings=settings,
         events=events,
         runtime=(runtime := ConmonRuntime(settings)),
-        images=(store := LocalImages(settings, events, lambda id: parts.containers.user_namespace_for(id))),
+        images=(store := LocalImages(settings, events, lambda id: engine.containers.user_namespace_for(id))),
         volumes=(local := LocalVolumes(settings, events)),
         networks=(net := LocalNetworks(settings, events, AttachmentClient(manager, membership))),
         containers=Containers(settings, events, runtime, store, local, net),
         execs=ExecManager(runtime, events),
         sharing=(sharing := BlobSharing(settings, store.components, membership)),
         registry=Registry(settings, store.components, managers, sharing),
-        builder=LocalBuilder(settings, events, runtime, store, net, lambda: parts.distribution),
-        distribute=lambda: _create_distribution(parts),
+        builder=LocalBuilder(settings, events, runtime, store, net, lambda: engine.distribution),
+        distribute=lambda: _create_distribution(engine),
     )
-    parts.builder.load()
-    started = (
-        (parts.runtime.start_up, parts.runtime.close),
-        (parts.images.start_up, parts.images.close),
-        (parts.volumes.start_up, parts.volumes.close),
-        (parts.networks.start_up, parts.networks.shut_down),
-        (parts.containers.start_up, parts.containers.close),
-        (parts.builder.start_up, parts.builder.close),
+    engine.builder.load()
+    lifecycles = (
+        (engine.runtime.start_up, engine.runtime.close),
+        (engine.images.start_up, engine.images.close),
+        (engine.volumes.start_up, engine.volumes.close),
+        (engine.networks.start_up, engine.networks.shut_down),
+        (engine.containers.start_up, engine.containers.close),
+        (engine.builder.start_up, engine.builder.close),
     )
     async with AsyncExitStack() as stack:
-        for start_up, close in started:
+        for start_up, close in lifecycles:
             stack.push_async_callback(close)
             await start_up()
-        yield parts
+        yield engine
 
 
-def _create_distribution(parts: Engine) -> Distribution:
+def _create_distribution(engine: Engine) -> Distribution:
     from worker.images.distribution.distribution import Distribution
 
-    return Distribution(parts.settings, parts.images, parts.sharing, parts.registry)
+    return Distribution(engine.settings, engine.images, engine.sharing, engine.registry)
 
 
 def local_only_routes(
     engine: Engine,
     manager: ManagerApi,
     membership: Membership,
-    measures: SessionMetrics,
-    health: NodeChecker,
+    session_metrics: SessionMetrics,
+    checker: NodeChecker,
     pool: TunnelPool,
-    saving: BackupService,
-    copies: VolumeReplicator,
+    backup_service: BackupService,
+    replicator: VolumeReplicator,
 ) -> list[web.RouteDef]:
     """Return the routes that only the local API serves. They are not exposed to other nodes through the tunnel."""
-    own = saving.backups
+    operations = backup_service.backups
 
     def render_volume_metrics() -> bytes:
-        return status.backup_metrics(saving.scheduler.active_plans()).render() + copies.collect_metrics().render()
+        return (
+            status.backup_metrics(backup_service.scheduler.active_plans()).render()
+            + replicator.collect_metrics().render()
+        )
 
-    anywhere = BackupRouter(backups.LocalBackupExecutor(own), own.targets, manager, pool, lambda: membership.node_id)
+    router = BackupRouter(
+        backups.LocalBackupExecutor(operations), operations.targets, manager, pool, lambda: membership.node_id
+    )
     return [
-        *metrics.routes(engine, manager, membership, measures, render_volume_metrics),
-        *checkup.routes(engine, manager, health),
+        *metrics.routes(engine, manager, membership, session_metrics, render_volume_metrics),
+        *checkup.routes(engine, manager, checker),
         *listing.routes(manager, pool),
         *ok_to_stop.routes(manager, pool),
         *usage.ClusterUsage(manager, pool).routes(),
-        *backups.backup_routes(anywhere),
-        *backup_targets.TargetEndpoints(own, manager, membership).routes(),
+        *backups.backup_routes(router),
+        *backup_targets.TargetEndpoints(operations, manager, membership).routes(),
     ]
 
 

@@ -69,17 +69,19 @@ class Client:
         """Send a request and return the unread response, which the caller must close. An iterable body uses chunked encoding."""
         connection = connect(self._endpoint)
         try:
-            more = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
-            connection.send(self._encode_head(method, path, query or {}, body, kind, more + "Connection: close\r\n"))
-            early = _send_body(connection, body)
+            header_lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
+            connection.send(
+                self._encode_head(method, path, query or {}, body, kind, header_lines + "Connection: close\r\n")
+            )
+            send_error = _send_body(connection, body)
             response = Response(connection, method)
             _check_status(response, path)
         except BaseException:
             connection.close()
             raise
-        if early is not None:
+        if send_error is not None:
             connection.close()
-            raise early
+            raise send_error
         return response
 
     def hijack(self, path: str, body: Any = None, **query: Any) -> Connection:
@@ -102,22 +104,28 @@ class Client:
         self, method: str, path: str, query: dict[str, Any], body: Any, headers: Mapping[str, str] | None = None
     ) -> Any:
         data = None if body is None else encode(body)
-        kind = "application/json" if data else ""
-        with self.stream(method, path, query=query, body=data, kind=kind, headers=headers) as response:
+        content_type = "application/json" if data else ""
+        with self.stream(method, path, query=query, body=data, kind=content_type, headers=headers) as response:
             return response.json()
 
     def _encode_head(
-        self, method: str, path: str, query: dict[str, Any], body: Body, kind: str, more: str = "Connection: close\r\n"
+        self,
+        method: str,
+        path: str,
+        query: dict[str, Any],
+        body: Body,
+        content_type: str,
+        extra: str = "Connection: close\r\n",
     ) -> bytes:
         lines = [f"{method} {self._prefix}{with_query(path, query)} HTTP/1.1", f"Host: {self._endpoint.authority}"]
         lines += [f"User-Agent: {USER_AGENT}"]
-        if kind:
-            lines.append(f"Content-Type: {kind}")
+        if content_type:
+            lines.append(f"Content-Type: {content_type}")
         if body is None or isinstance(body, bytes):
             lines.append(f"Content-Length: {len(body or b'')}")
         else:
             lines.append("Transfer-Encoding: chunked")
-        return ("\r\n".join(lines) + "\r\n" + more + "\r\n").encode()
+        return ("\r\n".join(lines) + "\r\n" + extra + "\r\n").encode()
 
 
 def _check_status(response: Response, path: str) -> None:
@@ -130,16 +138,16 @@ def _check_status(response: Response, path: str) -> None:
         raise
 
 
-def _coalesce_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
+def _coalesce_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Merge small chunks, because each chunk has a fixed cost on both sides."""
-    waiting = b""
-    for piece in pieces:
-        waiting += piece
-        if len(waiting) >= _MIN_CHUNK_SIZE:
-            yield waiting
-            waiting = b""
-    if waiting:
-        yield waiting
+    buffer = b""
+    for chunk in chunks:
+        buffer += chunk
+        if len(buffer) >= _MIN_CHUNK_SIZE:
+            yield buffer
+            buffer = b""
+    if buffer:
+        yield buffer
 
 
 def _send_body(connection: Connection, body: Body) -> ConnectError | None:
@@ -148,8 +156,8 @@ def _send_body(connection: Connection, body: Body) -> ConnectError | None:
         if isinstance(body, bytes):
             connection.send(body)
         elif body is not None:
-            for piece in _coalesce_chunks(body):
-                connection.send(b"%x\r\n%b\r\n" % (len(piece), piece))
+            for chunk in _coalesce_chunks(body):
+                connection.send(b"%x\r\n%b\r\n" % (len(chunk), chunk))
             connection.send(b"0\r\n\r\n")
     except ConnectError as error:
         return error

@@ -47,10 +47,10 @@ class Connection:
         while b"\n" not in self._buffer:
             if len(self._buffer) > MAX_LINE_LENGTH:
                 raise ConnectError(f"the answer of {self._endpoint.url} is not HTTP: a line has no end")
-            more = self._receive(MAX_LINE_LENGTH)
-            if not more:
+            data = self._receive(MAX_LINE_LENGTH)
+            if not data:
                 raise ConnectError(f"{self._endpoint.url} closed the connection in the middle of an answer")
-            self._buffer += more
+            self._buffer += data
         line, _, self._buffer = self._buffer.partition(b"\n")
         return line.rstrip(b"\r")
 

@@ -17,7 +17,7 @@ def wait_exec_exit_code(client: Client, exec_id: str) -> int:
     """Return an exec's exit code, polling briefly because its streams can close before the daemon records the exit."""
     deadline = time.monotonic() + EXEC_EXIT_TIMEOUT
     while True:
-        found = client.get(object_path("exec", exec_id, "json"))
-        if not found.get("Running") or time.monotonic() > deadline:
-            return int(found.get("ExitCode") or 0)
+        state = client.get(object_path("exec", exec_id, "json"))
+        if not state.get("Running") or time.monotonic() > deadline:
+            return int(state.get("ExitCode") or 0)
         time.sleep(0.01)

@@ -30,12 +30,12 @@ def decode(data: bytes) -> Any:
     """Parse one JSON document, like `json.loads`. Raises ValueError."""
     text = data.decode().strip(_JSON_WHITESPACE)
     try:
-        found, end = _scan(text, 0)
+        value, end = _scan(text, 0)
     except StopIteration:
         raise ValueError("no JSON") from None
     if end != len(text):
         raise ValueError("more than one JSON document")
-    return found
+    return value
 
 
 def encode(value: Any) -> bytes:

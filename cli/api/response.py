@@ -73,8 +73,8 @@ class Response:
     def _read_error(self) -> ApiError:
         data = self.read()
         try:
-            answer = decode(data)
-            return ApiError(self.status, str(answer["message"]), answer=answer)
+            body = decode(data)
+            return ApiError(self.status, str(body["message"]), answer=body)
         except (ValueError, KeyError, TypeError):
             return ApiError(self.status, data.decode(errors="replace").strip() or f"{self.status} {self.reason}")
 

@@ -34,8 +34,8 @@ def with_query(path: str, query: Mapping[str, Any]) -> str:
     """
     pairs = [
         f"{quote(name)}={quote(_format_query_value(value))}"
-        for name, given in query.items()
-        for value in (given if isinstance(given, (list, tuple)) else (given,))
+        for name, values in query.items()
+        for value in (values if isinstance(values, (list, tuple)) else (values,))
         if value is not None and value != {}
     ]
     return f"{path}?{'&'.join(pairs)}" if pairs else path

@@ -12,16 +12,16 @@ NODES, DISKS, TASKS = KINDS = ("nodes", "disks", "tasks")
 _MAX_SAMPLES = 4  # the first sample has no rates, and busy nodes may miss some
 
 
-def fetch_cluster_usage(client: Client, kind: str, wanted: Collection[str]) -> dict[str, dict[str, list[float]]]:
-    """Return usage by kind and ID, sampling until all `wanted` IDs of `kind` have reported or the sample limit is reached.
+def fetch_cluster_usage(client: Client, kind: str, ids: Collection[str]) -> dict[str, dict[str, list[float]]]:
+    """Return usage by kind and ID, sampling until all `ids` IDs of `kind` have reported or the sample limit is reached.
 
     For nodes and tasks, the first two values are CPUs in use and bytes of memory. For disks, they are bytes used and bytes free.
     """
-    found: dict[str, dict[str, list[float]]] = {name: {} for name in KINDS}
+    usage: dict[str, dict[str, list[float]]] = {name: {} for name in KINDS}
     with client.stream("GET", USAGE_PATH) as response:
-        for line in islice(response.iter_json(), _MAX_SAMPLES):
-            for name, known in found.items():
-                known |= line.get(name) or {}
-            if found[kind].keys() >= {*wanted}:
+        for sample in islice(response.iter_json(), _MAX_SAMPLES):
+            for name, by_id in usage.items():
+                by_id |= sample.get(name) or {}
+            if usage[kind].keys() >= {*ids}:
                 break
-    return found
+    return usage

@@ -46,52 +46,53 @@ class BuildContext(NamedTuple):
 
 
 def open_context(
-    place: str,
+    location: str,
     dockerfile: str,
     stack: ExitStack,
     text: bytes | None = None,
-    further: Mapping[str, ContextDirectory] = MappingProxyType({}),
+    extra: Mapping[str, ContextDirectory] = MappingProxyType({}),
 ) -> BuildContext:
-    """Open the build context at `place`. Raises CliError.
+    """Open the build context at `location`. Raises CliError.
 
-    `stack` owns the resources needed while the body is read. `text` is an inline Dockerfile. `further` holds the additional
+    `stack` owns the resources needed while the body is read. `text` is an inline Dockerfile. `extra` holds the additional
     contexts that are sent in the same archive, keyed by their directory in it.
     """
-    if place == "-" and dockerfile == "-":
+    if location == "-" and dockerfile == "-":
         raise CliError("invalid argument: can't use stdin for both build context and dockerfile")
-    if place == "-":
+    if location == "-":
         return _context_from_stream(_require_piped_stdin("context"), dockerfile)
     if dockerfile == "-":
         text = _read_dockerfile(_require_piped_stdin("Dockerfile"))
-    if os.path.isdir(place):
-        folder = ContextDirectory(place, "" if text is not None else dockerfile, text)
-        return _context_from_directory(folder, further)._replace(folder=None if further else folder)
-    if top := clone_git_context(place, stack):
+    if os.path.isdir(location):
+        directory = ContextDirectory(location, "" if text is not None else dockerfile, text)
+        return _context_from_directory(directory, extra)._replace(folder=None if extra else directory)
+    if checkout := clone_git_context(location, stack):
         return _context_from_directory(
-            ContextDirectory(str(top), _dockerfile_in_repo(top, dockerfile) if text is None else "", text), further
+            ContextDirectory(str(checkout), _dockerfile_in_repo(checkout, dockerfile) if text is None else "", text),
+            extra,
         )
-    if text is not None or further:
+    if text is not None or extra:
         what = "a Dockerfile beside its context is" if text is not None else "further folders are"
         raise CliError(f"{what} possible only with a folder or a git repository as context")
-    if is_download_url(place):
-        return _context_from_stream(stack.enter_context(_download(place)), dockerfile)
-    if os.path.isfile(place):
-        return _context_from_archive(stack.enter_context(open(place, "rb")), place, dockerfile)
-    raise CliError(f'unable to prepare context: path "{place}" not found')
+    if is_download_url(location):
+        return _context_from_stream(stack.enter_context(_download(location)), dockerfile)
+    if os.path.isfile(location):
+        return _context_from_archive(stack.enter_context(open(location, "rb")), location, dockerfile)
+    raise CliError(f'unable to prepare context: path "{location}" not found')
 
 
-def clone_git_context(place: str, stack: ExitStack) -> Path | None:
-    """Clone `place` into a temporary directory owned by `stack`, or return None if it is not a git URL. Raises CliError."""
-    if (source := _parse_git_source(place)) is None:
+def clone_git_context(location: str, stack: ExitStack) -> Path | None:
+    """Clone `location` into a temporary directory owned by `stack`, or return None if it is not a git URL. Raises CliError."""
+    if (source := _parse_git_source(location)) is None:
         return None
     from tempfile import TemporaryDirectory
 
     return _clone(source, Path(stack.enter_context(TemporaryDirectory(prefix="shoal-build-"))))
 
 
-def _context_from_directory(folder: ContextDirectory, further: Mapping[str, ContextDirectory]) -> BuildContext:
-    parts = (one.tar_members(f"{name}/") for name, one in further.items())
-    return BuildContext(chain(folder.tar_members(), *parts, [TAR_END]), folder.dockerfile_name)
+def _context_from_directory(directory: ContextDirectory, extra: Mapping[str, ContextDirectory]) -> BuildContext:
+    parts = (context.tar_members(f"{name}/") for name, context in extra.items())
+    return BuildContext(chain(directory.tar_members(), *parts, [TAR_END]), directory.dockerfile_name)
 
 
 def _context_from_stream(file: BinaryIO, dockerfile: str) -> BuildContext:
@@ -125,8 +126,8 @@ def _context_from_archive(file: BinaryIO, path: str, dockerfile: str) -> BuildCo
 
 
 def _is_archive(head: bytes) -> bool:
-    offset, mark = _TAR_MAGIC
-    return head.startswith(_COMPRESSION_MAGIC) or head[offset:].startswith(mark)
+    offset, magic = _TAR_MAGIC
+    return head.startswith(_COMPRESSION_MAGIC) or head[offset:].startswith(magic)
 
 
 def _require_piped_stdin(what: str) -> BinaryIO:
@@ -135,29 +136,29 @@ def _require_piped_stdin(what: str) -> BinaryIO:
     return sys.stdin.buffer
 
 
-def _parse_git_source(place: str) -> GitSource | None:
+def _parse_git_source(location: str) -> GitSource | None:
     try:
-        return parse_git(place)
+        return parse_git(location)
     except InvalidArgument as error:
         raise CliError(error.message) from None
 
 
-def _clone(source: GitSource, into: Path) -> Path:
+def _clone(source: GitSource, target: Path) -> Path:
     """Clone a repository, falling back to a full fetch if a shallow one fails, and return the context directory."""
     try:
-        failure, listed = _run_git(ls_remote_command(source, into))
-        if not failure and _run_git_commands(fetch_commands(source, into, listed, whole=False)):
-            _empty_directory(into)
-            failure = _run_git_commands(fetch_commands(source, into, listed, whole=True))
+        failure, refs = _run_git(ls_remote_command(source, target))
+        if not failure and _run_git_commands(fetch_commands(source, target, refs, whole=False)):
+            _empty_directory(target)
+            failure = _run_git_commands(fetch_commands(source, target, refs, whole=True))
         if failure:
             raise CliError(f"unable to prepare context: fetching {source.url} failed: {failure}")
-        check_commit(source, into)
-        found = context_directory(source, into)
+        check_commit(source, target)
+        directory = context_directory(source, target)
     except InvalidArgument as error:
         raise CliError(f"unable to prepare context: {error.message}") from None
     if not source.keep_git:
-        _empty_directory(into / ".git")
-    return found
+        _empty_directory(target / ".git")
+    return directory
 
 
 def _run_git_commands(commands: list[list[str]]) -> str:
@@ -168,33 +169,33 @@ def _run_git_commands(commands: list[list[str]]) -> str:
 def _run_git(command: list[str]) -> tuple[str, str]:
     """Run a git command and return (error message or "", stdout)."""
     try:
-        done = subprocess.run(command, env=user_git_environment(), capture_output=True, text=True, check=False)
+        result = subprocess.run(command, env=user_git_environment(), capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise CliError(GIT_MISSING) from None
-    failure = done.stderr.strip() or f"git ended with exit code {done.returncode}"
-    return failure if done.returncode else "", done.stdout
+    failure = result.stderr.strip() or f"git ended with exit code {result.returncode}"
+    return failure if result.returncode else "", result.stdout
 
 
-def _empty_directory(folder: Path) -> None:
+def _empty_directory(directory: Path) -> None:
     import shutil
 
-    for entry in list(folder.iterdir()):
+    for entry in list(directory.iterdir()):
         if entry.is_dir() and not entry.is_symlink():
             shutil.rmtree(entry)
         else:
             entry.unlink()
 
 
-def _dockerfile_in_repo(top: Path, dockerfile: str) -> str:
+def _dockerfile_in_repo(checkout: Path, dockerfile: str) -> str:
     """Resolve a Dockerfile path against the cloned context instead of the working directory."""
-    return str(top / dockerfile) if dockerfile else ""
+    return str(checkout / dockerfile) if dockerfile else ""
 
 
-def _download(address: str) -> BinaryIO:
+def _download(url: str) -> BinaryIO:
     from urllib.error import URLError
     from urllib.request import Request, urlopen
 
     try:
-        return urlopen(Request(address, headers={"User-Agent": "shoal"}), timeout=60)  # type: ignore[no-any-return]
+        return urlopen(Request(url, headers={"User-Agent": "shoal"}), timeout=60)  # type: ignore[no-any-return]
     except (URLError, OSError) as error:
-        raise CliError(f"unable to prepare context: fetching {address} failed: {error}") from None
+        raise CliError(f"unable to prepare context: fetching {url} failed: {error}") from None

@@ -52,31 +52,31 @@ class ContextDirectory:
         path = os.path.abspath(dockerfile) if dockerfile else self._default_dockerfile()
         if not os.path.isfile(path):
             raise DockerfileNotFound(path)
-        inside = os.path.relpath(
+        relative = os.path.relpath(
             os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path)), self.root
         )
-        if inside.startswith("../"):
+        if relative.startswith("../"):
             self._external_dockerfile = _read_file(path)
         else:
-            self.dockerfile_name = inside
+            self.dockerfile_name = relative
 
     def _default_dockerfile(self) -> str:
         """Return the default Dockerfile path. Like Docker, fall back to the lowercase name."""
-        found = [os.path.join(self.root, name) for name in ("Dockerfile", "dockerfile")]
-        return next((path for path in found if os.path.isfile(path)), found[0])
+        candidates = [os.path.join(self.root, name) for name in ("Dockerfile", "dockerfile")]
+        return next((path for path in candidates if os.path.isfile(path)), candidates[0])
 
-    def tar_members(self, below: str = "") -> Iterator[bytes]:
-        """Yield the tar stream without its end marker, prefixing each name with `below`. Raises CliError if a file is unreadable."""
+    def tar_members(self, prefix: str = "") -> Iterator[bytes]:
+        """Yield the tar stream without its end marker, prefixing each name with `prefix`. Raises CliError if a file is unreadable."""
         with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
             if self._external_dockerfile is not None:
                 ignore = f"{self._ignore_text.rstrip()}\n{self.dockerfile_name}\n{DOCKERIGNORE}\n"
                 yield _tar_file_entry(self.dockerfile_name, self._external_dockerfile)
                 yield _tar_file_entry(DOCKERIGNORE, ignore.encode(errors="surrogateescape"))
-            if below:
-                yield _tar_directory_entry(below)
+            if prefix:
+                yield _tar_directory_entry(prefix)
             for path, name in self.walk():
                 try:
-                    yield from tar_member(archive, path, below + name, owner=False)
+                    yield from tar_member(archive, path, prefix + name, owner=False)
                 except OSError as error:
                     raise CliError(f"cannot read {path}: {error.strerror or error}") from None
 
@@ -113,19 +113,19 @@ class ContextDirectory:
         except InvalidArgument as error:
             raise CliError(error.message) from None
 
-    def _walk(self, folder: str, below: str) -> Iterator[tuple[str, str]]:
+    def _walk(self, directory: str, prefix: str) -> Iterator[tuple[str, str]]:
         """Yield (path, archive name) for each included entry, directories before their contents."""
         try:
-            with os.scandir(folder) as found:
-                entries = sorted(found, key=lambda entry: entry.name)
+            with os.scandir(directory) as scan:
+                entries = sorted(scan, key=lambda entry: entry.name)
         except OSError as error:
-            raise CliError(f"cannot read {folder}: {error.strerror or error}") from None
+            raise CliError(f"cannot read {directory}: {error.strerror or error}") from None
         for entry in entries:
-            name = below + entry.name
-            kept = self._is_included(name)
-            if kept:
+            name = prefix + entry.name
+            included = self._is_included(name)
+            if included:
                 yield entry.path, name
-            if entry.is_dir(follow_symlinks=False) and (kept or self._may_include_descendants(name)):
+            if entry.is_dir(follow_symlinks=False) and (included or self._may_include_descendants(name)):
                 yield from self._walk(entry.path, f"{name}/")
 
     def _is_included(self, name: str) -> bool:
@@ -138,9 +138,9 @@ class ContextDirectory:
         return self.dockerfile_name.startswith(f"{name}/") or self._ignore.may_include_below(name)
 
 
-def read_dockerignore(folder: str, dockerfile: str) -> str:
+def read_dockerignore(directory: str, dockerfile: str) -> str:
     """Return the text of the .dockerignore, preferring the Dockerfile-specific file to the directory's. Raises InvalidArgument."""
-    for path in (f"{dockerfile}{DOCKERIGNORE}", os.path.join(folder, DOCKERIGNORE)):
+    for path in (f"{dockerfile}{DOCKERIGNORE}", os.path.join(directory, DOCKERIGNORE)):
         if os.path.isfile(path):
             return decode_dockerignore(_read_file(path))
     return ""

@@ -41,11 +41,11 @@ class IncrementalContext:
         self._listed_directories = {""}
         self._scan_time_ns = time.time_ns()
         self._listing = bytearray()
-        unseen = folder.builder_only_names()
+        hidden = folder.builder_only_names()
         for path, name in folder.walk():
             try:
                 self._add_parent_directories(name.rpartition("/")[0])
-                if name not in unseen:
+                if name not in hidden:
                     self._add_entry(path, name)
             except OSError as error:
                 raise CliError(f"cannot read {path}: {error.strerror or error}") from None
@@ -92,19 +92,19 @@ class IncrementalContext:
         except ApiError as error:
             if error.status == 404:
                 return None
-            wanted = _missing_indexes(error)
+            missing = _missing_indexes(error)
         try:
-            return send(sorted(set(wanted).intersection(self._content_indexes)))
+            return send(sorted(set(missing).intersection(self._content_indexes)))
         except ApiError as error:
             _missing_indexes(error)
         return send(self._content_indexes)  # another build or a prune changed the cache, so send everything
 
-    def _request_body(self, numbers: Collection[int]) -> Iterator[bytes]:
-        yield encode_record(self._directory.read_dockerfile()) + encode_transfer_header(bytes(self._listing), numbers)
-        for number in numbers:
-            path = self._paths[number]
+    def _request_body(self, indexes: Collection[int]) -> Iterator[bytes]:
+        yield encode_record(self._directory.read_dockerfile()) + encode_transfer_header(bytes(self._listing), indexes)
+        for index in indexes:
+            path = self._paths[index]
             try:
-                yield from _file_chunks(number, path)
+                yield from _file_chunks(index, path)
             except OSError as error:
                 raise CliError(f"cannot read {path}: {error.strerror or error}") from None
 
@@ -116,17 +116,17 @@ def _missing_indexes(error: ApiError) -> list[int]:
     return list(error.response_body["Wanted"])
 
 
-def _file_chunks(number: int, path: str) -> Iterator[bytes]:
+def _file_chunks(index: int, path: str) -> Iterator[bytes]:
     """Yield a file's content in framed chunks.
 
     Since the scan, the file may have been replaced by a symlink or a FIFO, and it may keep growing.
     """
-    file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
-        left = os.fstat(file).st_size
-        while left > 0 and (data := os.read(file, min(left, _CHUNK_SIZE))):
-            left -= len(data)
-            yield encode_chunk(number, data)
+        remaining = os.fstat(fd).st_size
+        while remaining > 0 and (data := os.read(fd, min(remaining, _CHUNK_SIZE))):
+            remaining -= len(data)
+            yield encode_chunk(index, data)
     finally:
-        os.close(file)
-    yield encode_chunk(number, b"")
+        os.close(fd)
+    yield encode_chunk(index, b"")

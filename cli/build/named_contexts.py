@@ -31,30 +31,31 @@ class NamedContexts(NamedTuple):
 
 def parse_named_context(text: str) -> tuple[str, str]:
     """Parse "shared=../shared" into (name, location). Raises ValueError."""
-    name, _, place = text.partition("=")
-    if not name or not place:
+    name, _, location = text.partition("=")
+    if not name or not location:
         raise ValueError(
             f"invalid build context {text!r}: write NAME=PLACE, with a folder, a git repository or {IMAGE_CONTEXT_PREFIX}NAME"
         )
-    return name, place
+    return name, location
 
 
-def open_named_contexts(given: Mapping[str, str], stack: ExitStack) -> NamedContexts:
+def open_named_contexts(contexts: Mapping[str, str], stack: ExitStack) -> NamedContexts:
     """Open the named contexts. `stack` owns the resources needed while the archive is read. Raises CliError."""
-    told, folders = dict[str, str](), dict[str, ContextDirectory]()
-    mark = os.urandom(8).hex()
-    for number, (name, place) in enumerate(given.items()):
-        if place.startswith(IMAGE_CONTEXT_PREFIX):
-            told[name] = place
-        elif os.path.isdir(place) or (top := clone_git_context(place, stack)):
-            folder = f".context.{mark}.{number}"
-            folders[folder] = ContextDirectory(place if os.path.isdir(place) else str(top), None)
-            told[name] = f"folder:{folder}"
-        elif is_download_url(place):
-            told[name] = place
+    locations, directories = dict[str, str](), dict[str, ContextDirectory]()
+    nonce = os.urandom(8).hex()
+    for index, (name, location) in enumerate(contexts.items()):
+        if location.startswith(IMAGE_CONTEXT_PREFIX):
+            locations[name] = location
+        elif os.path.isdir(location) or (checkout := clone_git_context(location, stack)):
+            prefix = f".context.{nonce}.{index}"
+            directories[prefix] = ContextDirectory(location if os.path.isdir(location) else str(checkout), None)
+            locations[name] = f"folder:{prefix}"
+        elif is_download_url(location):
+            locations[name] = location
         else:
             raise CliError(
-                f"the build context {name} at {place!r} is not there: name a folder, a git repository, the http address of an archive, or "
+                f"the build context {name} at {location!r} is not there: name a folder, "
+                "a git repository, the http address of an archive, or "
                 f"{IMAGE_CONTEXT_PREFIX}NAME"
             )
-    return NamedContexts(told, folders)
+    return NamedContexts(locations, directories)

@@ -57,27 +57,29 @@ def stream_build(
         **secret_header(sources.secrets),
     }
     with ExitStack() as stack:
-        further = open_named_contexts(sources.contexts, stack)
-        context = open_context(sources.place, sources.dockerfile, stack, sources.text, further.folders)
+        named = open_named_contexts(sources.contexts, stack)
+        context = open_context(sources.place, sources.dockerfile, stack, sources.text, named.folders)
         query = {**query, "dockerfile": context.dockerfile}
-        if further.told:
-            query["contexts"] = json.dumps(further.told)
+        if named.told:
+            query["contexts"] = json.dumps(named.told)
         if sources.agents:
             query |= {"buildid": os.urandom(16).hex(), "ssh": [id for id, _ in sources.agents]}
             stack.enter_context(forward_ssh_agents(client, query["buildid"], sources.agents))
-        listed = IncrementalContext(context.folder) if context.folder and not compress else None
-        answer = listed.start_build(client, query, headers) if listed and listed.is_large else None
-        if answer is None:
+        listing = IncrementalContext(context.folder) if context.folder and not compress else None
+        response = listing.start_build(client, query, headers) if listing and listing.is_large else None
+        if response is None:
             body = _gzip_chunks(context.body) if compress else context.body
-            answer = client.stream("POST", "/build", query=query, body=body, kind="application/x-tar", headers=headers)
-        yield stack.enter_context(answer).iter_json()
+            response = client.stream(
+                "POST", "/build", query=query, body=body, kind="application/x-tar", headers=headers
+            )
+        yield stack.enter_context(response).iter_json()
 
 
-def _gzip_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    packer = zlib.compressobj(wbits=31)
-    for piece in pieces:
-        yield packer.compress(piece)
-    yield packer.flush()
+def _gzip_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    compressor = zlib.compressobj(wbits=31)
+    for chunk in chunks:
+        yield compressor.compress(chunk)
+    yield compressor.flush()
 
 
 def parse_secret(text: str) -> tuple[str, bytes]:
@@ -116,5 +118,5 @@ def _read_secret(id: str, path: str, variable: str) -> bytes:
 
 def secret_header(secrets: Iterable[tuple[str, bytes]]) -> dict[str, str]:
     """Return the header that carries the build secrets, or {} if there are none."""
-    packed = {id: base64.b64encode(content).decode() for id, content in secrets}
-    return {SECRETS_HEADER: base64.urlsafe_b64encode(json.dumps(packed).encode()).decode()} if packed else {}
+    encoded = {id: base64.b64encode(content).decode() for id, content in secrets}
+    return {SECRETS_HEADER: base64.urlsafe_b64encode(json.dumps(encoded).encode()).decode()} if encoded else {}

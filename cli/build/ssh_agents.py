@@ -34,24 +34,24 @@ def parse_ssh_agent(text: str) -> SshAgent:
 
 
 @contextmanager
-def forward_ssh_agents(client: Client, build: str, agents: Iterable[SshAgent]) -> Iterator[None]:
-    """Forward the agents to the build with ID `build` for the duration of the block. Raises CliError."""
+def forward_ssh_agents(client: Client, build_id: str, agents: Iterable[SshAgent]) -> Iterator[None]:
+    """Forward the agents to a build for the duration of the block. Raises CliError."""
     with ExitStack() as stack:
         for id, paths in agents:
-            offer = _AgentForwarder(client, {"build": build, "id": id}, _agent_socket_path(id, paths, stack))
-            stack.callback(offer.close)
-            offer.open()
+            forwarder = _AgentForwarder(client, {"build": build_id, "id": id}, _agent_socket_path(id, paths, stack))
+            stack.callback(forwarder.close)
+            forwarder.open()
         yield
 
 
 def _agent_socket_path(id: str, paths: tuple[str, ...], stack: ExitStack) -> str:
     """Return the path of the agent's socket, starting an agent if `paths` are key files."""
     if not paths:
-        if not (own := os.environ.get("SSH_AUTH_SOCK")):
+        if not (path := os.environ.get("SSH_AUTH_SOCK")):
             raise CliError(
                 f"there is no SSH agent for {id}: start one (SSH_AUTH_SOCK names it), or name a key by {id}=PATH"
             )
-        return own
+        return path
     if len(paths) == 1 and Path(paths[0]).is_socket():
         return paths[0]
     return stack.enter_context(_temporary_agent(paths))
@@ -60,8 +60,8 @@ def _agent_socket_path(id: str, paths: tuple[str, ...], stack: ExitStack) -> str
 @contextmanager
 def _temporary_agent(keys: tuple[str, ...]) -> Iterator[str]:
     """Run a temporary agent that holds `keys`, and yield its socket path. Raises CliError."""
-    with TemporaryDirectory(prefix="shoal-agent-") as folder:
-        path = f"{folder}/agent"
+    with TemporaryDirectory(prefix="shoal-agent-") as directory:
+        path = f"{directory}/agent"
         command = ["ssh-agent", "-a", path, "sh", "-c", _ADD_KEYS_SCRIPT, "sh", *keys]
         env = {**os.environ, "SSH_ASKPASS_REQUIRE": "never"}
         try:
@@ -82,8 +82,8 @@ def _temporary_agent(keys: tuple[str, ...]) -> Iterator[str]:
             assert process.stdout is not None
             assert process.stderr is not None
             if not process.stdout.readline():
-                said = process.stderr.read().decode(errors="replace").strip()
-                raise CliError(f"the key {', '.join(keys)} cannot be used: {said}")
+                stderr = process.stderr.read().decode(errors="replace").strip()
+                raise CliError(f"the key {', '.join(keys)} cannot be used: {stderr}")
             try:
                 yield path
             finally:
@@ -116,23 +116,23 @@ class _AgentForwarder:
                     return
                 self._connections.add(connection)
             try:
-                if asked := connection.read_some():
+                if data := connection.read_some():
                     self.open()
-                    self._relay(connection, asked)
+                    self._relay(connection, data)
             finally:
                 with self._lock:
                     self._connections.discard(connection)
 
-    def _relay(self, connection: Connection, asked: bytes) -> None:
+    def _relay(self, connection: Connection, data: bytes) -> None:
         with socket.socket(socket.AF_UNIX) as agent:
             agent.connect(self._path)
-            answering = threading.Thread(target=_relay_responses, args=(agent, connection), daemon=True)
-            answering.start()
-            while asked:
-                agent.sendall(asked)
-                asked = connection.read_some()
+            responder = threading.Thread(target=_relay_responses, args=(agent, connection), daemon=True)
+            responder.start()
+            while data:
+                agent.sendall(data)
+                data = connection.read_some()
             agent.shutdown(socket.SHUT_WR)
-            answering.join()
+            responder.join()
 
 
 def _relay_responses(agent: socket.socket, connection: Connection) -> None:

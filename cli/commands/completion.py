@@ -21,10 +21,10 @@ def completion(shell: str) -> None:
     import click
     from click.shell_completion import get_completion_class
 
-    kind = get_completion_class(shell)
-    if kind is None:
+    completer = get_completion_class(shell)
+    if completer is None:
         raise CliError(f"no completion for {shell}: known are {', '.join(SHELLS)}")
-    script = kind(click.Command("shoal"), {}, "shoal", COMPLETE_ENV_VAR)
+    script = completer(click.Command("shoal"), {}, "shoal", COMPLETE_ENV_VAR)
     print(script.source_template % script.source_vars())
 
 

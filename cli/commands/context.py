@@ -53,8 +53,8 @@ def create(
     if name in contexts.list_contexts():
         raise CliError(f'context "{name}" already exists: change it by `shoal context update`')
     base = source or (endpoint or {}).get("from") or ""
-    made = contexts.load(base) if base else _new_context(session)
-    contexts.save(_updated_context(made, name, description, endpoint))
+    context = contexts.load(base) if base else _new_context(session)
+    contexts.save(_updated_context(context, name, description, endpoint))
     print(f'{name}\nSuccessfully created context "{name}"')
 
 
@@ -96,14 +96,14 @@ def _updated_context(
     context: dict[str, Any], name: str, description: str | None, endpoint: dict[str, str] | None
 ) -> dict[str, Any]:
     docker = dict(context["Endpoints"]["docker"])
-    given = dict(endpoint or {})
-    given.pop("from", None)
-    if given.get("host"):
-        parse_daemon_address(given["host"])
-        docker["Host"] = given["host"]
-    if "skip-tls-verify" in given:
-        docker["SkipTLSVerify"] = parse_bool_field("skip-tls-verify", given["skip-tls-verify"] or None)
-    files = {key: _resolve_existing_file(given[key]) for key in ("ca", "cert", "key") if given.get(key)}
+    fields = dict(endpoint or {})
+    fields.pop("from", None)
+    if fields.get("host"):
+        parse_daemon_address(fields["host"])
+        docker["Host"] = fields["host"]
+    if "skip-tls-verify" in fields:
+        docker["SkipTLSVerify"] = parse_bool_field("skip-tls-verify", fields["skip-tls-verify"] or None)
+    files = {key: _resolve_existing_file(fields[key]) for key in ("ca", "cert", "key") if fields.get(key)}
     if files:
         docker["TLS"] = {**docker.get("TLS", {}), **files}
     text = context["Metadata"]["Description"] if description is None else description
@@ -111,10 +111,10 @@ def _updated_context(
 
 
 def _resolve_existing_file(path: str) -> str:
-    found = os.path.abspath(os.path.expanduser(path))
-    if not os.path.isfile(found):
-        raise CliError(f"no such file: {found}")
-    return found
+    resolved = os.path.abspath(os.path.expanduser(path))
+    if not os.path.isfile(resolved):
+        raise CliError(f"no such file: {resolved}")
+    return resolved
 
 
 @command()
@@ -124,8 +124,8 @@ def _resolve_existing_file(path: str) -> str:
 def ls(session: Session, form: str, quiet: bool) -> None:
     current = _active_context_name(session)
     rows = [
-        _context_row(found, current)
-        for found in (_default_context(), *(contexts.load(name) for name in contexts.list_contexts()))
+        _context_row(context, current)
+        for context in (_default_context(), *(contexts.load(name) for name in contexts.list_contexts()))
     ]
     print_list(rows, COLUMNS, ["Marked", "Description", "Endpoint"], form=form, quiet="Name" if quiet else "")
 
@@ -150,10 +150,10 @@ def _context_row(context: dict[str, Any], current: str) -> dict[str, Any]:
 
 def _default_context() -> dict[str, Any]:
     host = os.environ.get("SHOAL_HOST") or os.environ.get("DOCKER_HOST") or DEFAULT_HOST
-    about = "The environment's daemon, or the one of this machine"
+    description = "The environment's daemon, or the one of this machine"
     return {
         "Name": contexts.DEFAULT_CONTEXT,
-        "Metadata": {"Description": about},
+        "Metadata": {"Description": description},
         "Endpoints": {"docker": {"Host": host}},
     }
 

@@ -44,20 +44,20 @@ def login(session: Session, username: str, password: str, password_stdin: bool, 
     if password and password_stdin:
         raise grammar.UsageError("--password and --password-stdin are mutually exclusive")
     server = server or DOCKER_HUB_SERVER
-    accounts = CredentialStore()
+    store = CredentialStore()
     username, password = prompt_credentials(
-        username, password, password_stdin=password_stdin, usual=lambda: accounts.get(server).get("username", "")
+        username, password, password_stdin=password_stdin, usual=lambda: store.get(server).get("username", "")
     )
-    account = {"username": username, "password": password, "serveraddress": server}
-    answer = session.client.post("/auth", account) or {}
-    if token := answer.get("IdentityToken"):
-        account |= {"identitytoken": token, "password": ""}
-    place = accounts.save(server, account)
-    if place.endswith(".json"):
+    auth = {"username": username, "password": password, "serveraddress": server}
+    response = session.client.post("/auth", auth) or {}
+    if token := response.get("IdentityToken"):
+        auth |= {"identitytoken": token, "password": ""}
+    location = store.save(server, auth)
+    if location.endswith(".json"):
         grammar.echo(
-            f"WARNING! The password is stored unencrypted in {place}. Name a credential helper there.", err=True
+            f"WARNING! The password is stored unencrypted in {location}. Name a credential helper there.", err=True
         )
-    print(answer.get("Status") or "Login Succeeded")
+    print(response.get("Status") or "Login Succeeded")
 
 
 @command(usage="[SERVER]", examples=["shoal logout registry.example.com"])

@@ -94,8 +94,8 @@ COLUMNS: Columns = {
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
     """FAULTS are those that last at the moment."""
-    shown = ["Name", "Form", "Server", "Topics", "Stacks", "Faults", "Status"]
-    print_list(session.client.get(f"/{_RECEIVERS_PATH}"), COLUMNS, shown, form=form, quiet="Name" if quiet else "")
+    visible = ["Name", "Form", "Server", "Topics", "Stacks", "Faults", "Status"]
+    print_list(session.client.get(f"/{_RECEIVERS_PATH}"), COLUMNS, visible, form=form, quiet="Name" if quiet else "")
 
 
 @command(usage="NAME [NAME...]")
@@ -110,5 +110,5 @@ def rm(session: Session, names: tuple[str, ...]) -> None:
 @grammar.pass_session
 def test(session: Session, name: str) -> None:
     """Fails where the server does not take the message."""
-    answer = session.client.post(object_path(_RECEIVERS_PATH, name, "test"))
-    print(escape_controls(f"{answer['Node']} sent a message, and the server answered: {answer['Answer']}"))
+    response = session.client.post(object_path(_RECEIVERS_PATH, name, "test"))
+    print(escape_controls(f"{response['Node']} sent a message, and the server answered: {response['Answer']}"))

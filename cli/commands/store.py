@@ -91,14 +91,14 @@ def config_inspect(session: Session, form: str, pretty: bool, names: tuple[str, 
     )
 
 
-def _pretty_lines(found: dict[str, Any]) -> list[str]:
-    spec = found["Spec"]
+def _pretty_lines(obj: dict[str, Any]) -> list[str]:
+    spec = obj["Spec"]
     lines = [
-        f"ID:\t\t{found['ID']}",
+        f"ID:\t\t{obj['ID']}",
         f"Name:\t\t{spec['Name']}",
         f"Labels:\t\t{format_labels(spec.get('Labels'))}",
-        f"Created at:\t{found['CreatedAt']}",
-        f"Updated at:\t{found['UpdatedAt']}",
+        f"Created at:\t{obj['CreatedAt']}",
+        f"Updated at:\t{obj['UpdatedAt']}",
     ]
     if spec.get("Data"):
         lines += ["Data:", *base64.b64decode(spec["Data"]).decode(errors="replace").split("\n")]
@@ -124,10 +124,10 @@ def config_ls(session: Session, filters: dict[str, list[str]], form: str, quiet:
 
 
 def _list_objects(
-    client: Client, path: str, shown: list[str], filters: dict[str, list[str]], form: str, quiet: bool
+    client: Client, path: str, visible: list[str], filters: dict[str, list[str]], form: str, quiet: bool
 ) -> None:
-    found = sorted(client.get(path, filters=filters), key=lambda s: s["Spec"]["Name"])
-    print_list(found, COLUMNS, shown, form=form, quiet="ID" if quiet else "")
+    objects = sorted(client.get(path, filters=filters), key=lambda s: s["Spec"]["Name"])
+    print_list(objects, COLUMNS, visible, form=form, quiet="ID" if quiet else "")
 
 
 @command(usage="SECRET [SECRET...]")

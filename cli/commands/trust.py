@@ -49,14 +49,14 @@ def trust(session: Session, remove: bool, show: bool, form: str) -> None:
     stores: list[TrustStore] = [*filter(None, [find_system_store()]), *find_browser_stores(find_browser_owner())]
     if not stores:
         raise CliError("no store of certificates is known here: install ca-certificates, or start your browser once")
-    found = [store.remove() if remove else store.add(pem) for store in stores]
-    print_list(found, COLUMNS, [*COLUMNS], form=form)
-    if not form and any(one.done in (ADDED, REMOVED) for one in found):
+    results = [store.remove() if remove else store.add(pem) for store in stores]
+    print_list(results, COLUMNS, [*COLUMNS], form=form)
+    if not form and any(result.done in (ADDED, REMOVED) for result in results):
         grammar.echo("Browsers that are open have to be started again.", err=True)
-    if any(one.trouble for one in found):
+    if any(result.trouble for result in results):
         raise SilentExit(1)
 
 
 def _fetch_ca_certificate(session: Session) -> str:
-    with session.client.stream("GET", LOCAL_CA_PATH) as answer:
-        return answer.read().decode()
+    with session.client.stream("GET", LOCAL_CA_PATH) as response:
+        return response.read().decode()

@@ -104,11 +104,11 @@ def _issue_credential(
     from common.identity.csr import generate_key_and_csr
 
     key, csr = generate_key_and_csr()
-    answer = client.post(path, {**request, "CSR": csr})
-    files = {"ca": answer["Roots"].encode(), "cert": answer["Certificate"].encode(), "key": key.encode()}
+    response = client.post(path, {**request, "CSR": csr})
+    files = {"ca": response["Roots"].encode(), "cert": response["Certificate"].encode(), "key": key.encode()}
     _write_context_file(target, pack_context(user, host, f"User {user} of a Shoal cluster", files))
     if target != "-":
-        print(f"{target} is the context of user {user} until {answer['Until'][:10]}. Import it where the user works:")
+        print(f"{target} is the context of user {user} until {response['Until'][:10]}. Import it where the user works:")
         print(f"  docker context import {user} {target}")
 
 
@@ -155,8 +155,8 @@ def _write_context_file(path: str, data: bytes) -> None:
 @grammar.pass_session
 def update(session: Session, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...]) -> None:
     """The stacks and web addresses that are given replace those of before. What the user has open is cut."""
-    given: dict[str, Any] = {"Role": role, "Stacks": [*stacks], "Web": [*web]}
-    request = {field: value for field, value in given.items() if value}
+    fields: dict[str, Any] = {"Role": role, "Stacks": [*stacks], "Web": [*web]}
+    request = {field: value for field, value in fields.items() if value}
     if not request:
         raise grammar.UsageError("nothing to change: give --role, --stack or --web")
     session.client.post(object_path(_USERS_PATH, name, "update"), request)
@@ -207,8 +207,8 @@ def tokens(
     elif revoked:
         for_each_name(revoked, lambda id: session.client.delete(f"{path}/{quote(id)}"))
     else:
-        shown = ["ID", "Name", "Kind", "Until", "UsedAt"]
-        print_list(session.client.get(path), TOKEN_COLUMNS, shown, form=form, quiet="ID" if quiet else "")
+        visible = ["ID", "Name", "Kind", "Until", "UsedAt"]
+        print_list(session.client.get(path), TOKEN_COLUMNS, visible, form=form, quiet="ID" if quiet else "")
 
 
 COLUMNS: Columns = {
@@ -227,8 +227,8 @@ COLUMNS: Columns = {
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
-    shown = ["Name", "Role", "Stacks", "Certificate", "Token"]
-    print_list(session.client.get(f"/{_USERS_PATH}"), COLUMNS, shown, form=form, quiet="Name" if quiet else "")
+    visible = ["Name", "Role", "Stacks", "Certificate", "Token"]
+    print_list(session.client.get(f"/{_USERS_PATH}"), COLUMNS, visible, form=form, quiet="Name" if quiet else "")
 
 
 @command(usage="NAME [NAME...]")

@@ -38,8 +38,8 @@ def route_labels_setting(labels: str | None) -> dict[str, str]:
     return {} if labels is None else {"Labels": "" if labels == "none" else labels}
 
 
-def _format_route_status(address: dict[str, Any]) -> str:
-    return "; ".join(map(escape_controls, address["Troubles"])) or "ok"
+def _format_route_status(route: dict[str, Any]) -> str:
+    return "; ".join(map(escape_controls, route["Troubles"])) or "ok"
 
 
 @command(examples=["shoal web ls", "shoal web ls -q"])
@@ -100,7 +100,7 @@ def update(
     labels: str | None,
 ) -> None:
     """Without flags, shows what is set. An empty value takes a setting away."""
-    wish = {
+    changes = {
         "Directory": directory,
         "Roots": read_input_text(roots, "the authority's certificates") if roots else roots,
         "Email": email,
@@ -113,10 +113,10 @@ def update(
         "ProxyProtocol": proxy_protocol and proxy_protocol == "on",
         **route_labels_setting(labels),
     }
-    wish = {field: value for field, value in wish.items() if value is not None}
-    if wish:
-        session.client.post(f"{WEB_PATH}/settings", wish)
+    changes = {field: value for field, value in changes.items() if value is not None}
+    if changes:
+        session.client.post(f"{WEB_PATH}/settings", changes)
         return
     for setting, value in session.client.get(f"{WEB_PATH}/settings").items():
-        shown = ", ".join(value) if isinstance(value, list) else str(value)
-        print(f"{setting}: {escape_controls(shown)}".rstrip())
+        text = ", ".join(value) if isinstance(value, list) else str(value)
+        print(f"{setting}: {escape_controls(text)}".rstrip())

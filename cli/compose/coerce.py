@@ -48,7 +48,7 @@ def coerce_types(value: Any, path: tuple[str, ...] = ()) -> Any:
         return {key: coerce_types(item, (*path, "*" if named else key)) for key, item in value.items()}
     if isinstance(value, list):
         return [coerce_types(item, (*path, "*")) for item in value]
-    if isinstance(value, str) and value and (reader := _PARSERS_BY_PATH.get(path)):
+    if isinstance(value, str) and value and (parser := _PARSERS_BY_PATH.get(path)):
         with suppress(ComposeError):
-            return reader(value, "")
+            return parser(value, "")
     return value

@@ -27,19 +27,19 @@ def reporting_compose_errors(exit_code: int = 1, file: Compose | None = None) ->
 
 def print_compose_warnings(compose: Compose) -> Compose:
     """Print the file's warnings to stderr and return `compose` unchanged."""
-    for note in compose.warnings:
-        echo(note, err=True)
+    for warning in compose.warnings:
+        echo(warning, err=True)
     return compose
 
 
-def warn_unset_variable(name: str, place: str) -> None:
-    echo(unset_warning(name, place), err=True)
+def warn_unset_variable(name: str, location: str) -> None:
+    echo(unset_warning(name, location), err=True)
 
 
-def raise_compose_errors(faults: Sequence[ComposeError], file: Compose, exit_code: int = 1) -> None:
-    """Raise a CliError that lists all `faults`, if there are any."""
-    if faults:
-        raise CliError("\n".join(file.format_error(fault) for fault in faults), exit_code)
+def raise_compose_errors(errors: Sequence[ComposeError], file: Compose, exit_code: int = 1) -> None:
+    """Raise a CliError that lists all `errors`, if there are any."""
+    if errors:
+        raise CliError("\n".join(file.format_error(error) for error in errors), exit_code)
 
 
 def _format_error(error: InvalidArgument, file: Compose | None) -> str:

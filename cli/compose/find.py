@@ -62,33 +62,33 @@ class Project(NamedTuple):
 
 
 @reporting_compose_errors()
-def find_project(given: ProjectOptions, shell: Mapping[str, str] = os.environ) -> Project:
+def find_project(options: ProjectOptions, shell: Mapping[str, str] = os.environ) -> Project:
     """Load the project, omitting services that no active profile enables. Raises CliError."""
-    paths = _find_compose_files(given, shell)
-    env = _load_environment(given, paths, shell, warn_unset_variable)
-    if given.name:
-        env["COMPOSE_PROJECT_NAME"] = given.name
+    paths = _find_compose_files(options, shell)
+    env = _load_environment(options, paths, shell, warn_unset_variable)
+    if options.name:
+        env["COMPOSE_PROJECT_NAME"] = options.name
     with reporting_compose_errors(EXIT_INVALID_COMPOSE):
         compose = print_compose_warnings(load_compose(paths, env, as_project=True))
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
         profiles = [
-            ",".join(given.profiles) or env.get("COMPOSE_PROFILES", ""),
-            *service_profiles(compose, given.services),
+            ",".join(options.profiles) or env.get("COMPOSE_PROFILES", ""),
+            *service_profiles(compose, options.services),
         ]
         compose, inactive = apply_profiles(compose, ",".join(profiles))
-        compose = apply_scale_overrides(compose, given.scales)
-        others_stay = as_bool(env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
-        only = with_dependencies(compose, given.services or (compose["services"] if others_stay else ()))
+        compose = apply_scale_overrides(compose, options.scales)
+        keep_orphans = as_bool(env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
+        only = with_dependencies(compose, options.services or (compose["services"] if keep_orphans else ()))
     return Project(_validate_project_name(compose.name), compose, only, inactive)
 
 
 @reporting_compose_errors()
-def project_name(given: ProjectOptions, shell: Mapping[str, str] = os.environ) -> str:
+def project_name(options: ProjectOptions, shell: Mapping[str, str] = os.environ) -> str:
     """Return the project name without validating the rest, so that a stack can be removed even if its file is missing or invalid."""
-    if given.name:
-        return _validate_project_name(given.name)
-    paths = _find_compose_files(given, shell)
-    return _validate_project_name(read_project_name(paths, _load_environment(given, paths, shell, ignore_unset)))
+    if options.name:
+        return _validate_project_name(options.name)
+    paths = _find_compose_files(options, shell)
+    return _validate_project_name(read_project_name(paths, _load_environment(options, paths, shell, ignore_unset)))
 
 
 @reporting_compose_errors()
@@ -97,52 +97,54 @@ def default_project_services() -> set[str]:
     return read_service_names(_find_compose_files(ProjectOptions(), os.environ))
 
 
-def _find_compose_files(given: ProjectOptions, shell: Mapping[str, str]) -> list[str]:
-    if given.files:
-        return [*given.files]
-    here = {**_read_dotenv(os.getcwd(), shell), **shell}
-    if here.get("COMPOSE_FILE"):
-        return here["COMPOSE_FILE"].split(here.get("COMPOSE_PATH_SEPARATOR") or os.pathsep)
-    folder = os.getcwd()
-    while not (found := _first_existing_file(folder, _BASE_FILE_NAMES)):
-        above = os.path.dirname(folder)
-        if above == folder:
+def _find_compose_files(options: ProjectOptions, shell: Mapping[str, str]) -> list[str]:
+    if options.files:
+        return [*options.files]
+    env = {**_read_dotenv(os.getcwd(), shell), **shell}
+    if env.get("COMPOSE_FILE"):
+        return env["COMPOSE_FILE"].split(env.get("COMPOSE_PATH_SEPARATOR") or os.pathsep)
+    directory = os.getcwd()
+    while not (base_file := _first_existing_file(directory, _BASE_FILE_NAMES)):
+        parent = os.path.dirname(directory)
+        if parent == directory:
             raise CliError(
                 f"no compose file here or above: write {_BASE_FILE_NAMES[0]}, or name another file by -f",
                 EXIT_NO_COMPOSE_FILE,
             )
-        folder = above
-    return [os.path.relpath(path) for path in (found, _first_existing_file(folder, _OVERRIDE_FILE_NAMES)) if path]
+        directory = parent
+    return [
+        os.path.relpath(path) for path in (base_file, _first_existing_file(directory, _OVERRIDE_FILE_NAMES)) if path
+    ]
 
 
-def _first_existing_file(folder: str, names: Sequence[str]) -> str:
-    return next((path for name in names if os.path.isfile(path := os.path.join(folder, name))), "")
+def _first_existing_file(directory: str, names: Sequence[str]) -> str:
+    return next((path for name in names if os.path.isfile(path := os.path.join(directory, name))), "")
 
 
 def _load_environment(
-    given: ProjectOptions, paths: Sequence[str], shell: Mapping[str, str], unset: UnsetCallback
+    options: ProjectOptions, paths: Sequence[str], shell: Mapping[str, str], unset: UnsetCallback
 ) -> dict[str, str]:
     """Return the variables for interpolation. The shell's take precedence over those from env files."""
-    files = given.env_files or [path.strip() for path in shell.get("COMPOSE_ENV_FILES", "").split(",")]
+    files = options.env_files or [path.strip() for path in shell.get("COMPOSE_ENV_FILES", "").split(",")]
     if not any(files):
         return {**_read_dotenv(project_directory(paths), shell, unset), **shell}
-    found: dict[str, str] = {}
+    env: dict[str, str] = {}
     for path in filter(None, files):
-        found = read_dotenv(path, shell, found, unset)
-    return {**found, **shell}
+        env = read_dotenv(path, shell, env, unset)
+    return {**env, **shell}
 
 
-def _read_dotenv(folder: str, shell: Mapping[str, str], unset: UnsetCallback = ignore_unset) -> dict[str, str]:
+def _read_dotenv(directory: str, shell: Mapping[str, str], unset: UnsetCallback = ignore_unset) -> dict[str, str]:
     if as_bool(shell.get("COMPOSE_DISABLE_ENV_FILE"), "COMPOSE_DISABLE_ENV_FILE"):
         return {}
-    path = os.path.join(folder, ".env")
+    path = os.path.join(directory, ".env")
     return read_dotenv(path, shell, unset=unset) if os.path.isfile(path) else {}
 
 
-def stack_name(given: str, source: str) -> str:
-    """Return `given`, or a name derived from the directory or repository `source`. Raises CliError."""
+def stack_name(name: str, source: str) -> str:
+    """Return `name`, or a name derived from the directory or repository `source`. Raises CliError."""
     return _validate_project_name(
-        given or sanitize_project_name(os.path.basename(source.rstrip("/")).removesuffix(".git"))
+        name or sanitize_project_name(os.path.basename(source.rstrip("/")).removesuffix(".git"))
     )
 
 
@@ -161,27 +163,27 @@ def service_profiles(compose: Compose, names: Iterable[str]) -> list[str]:
     ]
 
 
-def apply_scale_overrides(compose: Compose, numbers: Iterable[tuple[str, int]]) -> Compose:
+def apply_scale_overrides(compose: Compose, scales: Iterable[tuple[str, int]]) -> Compose:
     """Override the replica counts of the given services. Raises CliError."""
     services = dict(compose["services"])
-    for name, number in numbers:
+    for name, replicas in scales:
         service = _require_service(compose, name)
         deploy = check_map(service.get("deploy"), f"services.{name}.deploy")
-        services[name] = {**service, "deploy": {**deploy, "replicas": number}}
+        services[name] = {**service, "deploy": {**deploy, "replicas": replicas}}
     return compose.with_services(services)
 
 
 def with_dependencies(compose: Compose, names: Iterable[str]) -> Sequence[str]:
     """Return the named services and their transitive dependencies."""
-    found, waiting = dict[str, None](), [*names]
-    while waiting:
-        name = waiting.pop()
-        if name not in found and name in compose["services"]:
-            found[name] = None
+    selected, pending = dict[str, None](), [*names]
+    while pending:
+        name = pending.pop()
+        if name not in selected and name in compose["services"]:
+            selected[name] = None
             service = compose["services"][name]
-            waiting += parse_depends_on(service.get("depends_on"), f"services.{name}.depends_on")
-            waiting += [link.partition(":")[0] for link in as_str_list(service.get("links"), f"services.{name}.links")]
-    return sorted(found)
+            pending += parse_depends_on(service.get("depends_on"), f"services.{name}.depends_on")
+            pending += [link.partition(":")[0] for link in as_str_list(service.get("links"), f"services.{name}.links")]
+    return sorted(selected)
 
 
 def _require_service(compose: Compose, name: str) -> dict[str, Any]:

@@ -59,25 +59,25 @@ def _entry_chunks(path: str, info: tarfile.TarInfo) -> Iterator[bytes]:
         yield info.tobuf(tarfile.PAX_FORMAT)
         return
     with open(path, "rb", buffering=0, opener=_open_nofollow) as file:
-        found = sparse_files.find_data_segments(file.fileno(), info.size)
-        yield info.tobuf(tarfile.PAX_FORMAT) if found is None else _sparse_header(info, found)
-        for offset, length in [(0, info.size)] if found is None else found:
+        segments = sparse_files.find_data_segments(file.fileno(), info.size)
+        yield info.tobuf(tarfile.PAX_FORMAT) if segments is None else _sparse_header(info, segments)
+        for offset, length in [(0, info.size)] if segments is None else segments:
             yield from _read_range(path, file.fileno(), offset, offset + length)
     yield bytes(-info.size % tarfile.BLOCKSIZE)
 
 
-def _sparse_header(info: tarfile.TarInfo, found: sparse_files.Segments) -> bytes:
+def _sparse_header(info: tarfile.TarInfo, segments: sparse_files.Segments) -> bytes:
     """Turn `info` into a sparse entry and return its header. Both Shoal's and Docker's daemons read this format."""
-    listing = sparse_files.encode_sparse_map(found, info.size)
+    sparse_map = sparse_files.encode_sparse_map(segments, info.size)
     info.pax_headers = sparse_files.sparse_pax_records(info.name, info.size)
-    info.name, info.size = sparse_files.PLACEHOLDER_NAME, len(listing) + sum(length for _, length in found)
-    return info.tobuf(tarfile.PAX_FORMAT) + listing
+    info.name, info.size = sparse_files.PLACEHOLDER_NAME, len(sparse_map) + sum(length for _, length in segments)
+    return info.tobuf(tarfile.PAX_FORMAT) + sparse_map
 
 
-def _read_range(path: str, file: int, position: int, end: int) -> Iterator[bytes]:
+def _read_range(path: str, fd: int, position: int, end: int) -> Iterator[bytes]:
     while position < end:
-        piece = os.pread(file, min(end - position, CHUNK_SIZE), position)
-        if not piece:
+        chunk = os.pread(fd, min(end - position, CHUNK_SIZE), position)
+        if not chunk:
             raise CliError(f"cannot read {path}: it became shorter while it was copied")
-        position += len(piece)
-        yield piece
+        position += len(chunk)
+        yield chunk

@@ -51,15 +51,15 @@ def is_contents_only(path: str) -> bool:
     return path == "." or path.endswith("/.")
 
 
-def resolve_destination(source: str, is_folder: bool, target: str, there: PathKind) -> CopyDestination:
+def resolve_destination(source: str, is_dir: bool, target: str, kind: PathKind) -> CopyDestination:
     """Apply the rules in the module docstring. Raises CliError if they forbid the copy."""
     clean = os.path.normpath(target)
-    if there.exists and there.folder:
-        return CopyDestination(clean, "" if is_folder and is_contents_only(source) else base_name(source))
-    if there.exists and is_folder:
+    if kind.exists and kind.folder:
+        return CopyDestination(clean, "" if is_dir and is_contents_only(source) else base_name(source))
+    if kind.exists and is_dir:
         raise CliError(f"cannot copy a folder over the file {target}")
-    if not is_folder and target.endswith("/"):
-        raise CliError(f"the folder {target} does not exist" if not there.exists else f"{target} is not a folder")
+    if not is_dir and target.endswith("/"):
+        raise CliError(f"the folder {target} does not exist" if not kind.exists else f"{target} is not a folder")
     return CopyDestination(os.path.dirname(clean) or ".", os.path.basename(clean))
 
 

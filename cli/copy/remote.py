@@ -28,10 +28,10 @@ class PathStat(NamedTuple):
         return bool(self.mode & _MODE_DIR)
 
 
-def stat_container_path(client: Client, place: CopyPath) -> PathStat:
+def stat_container_path(client: Client, target: CopyPath) -> PathStat:
     """Stat a path in a container. Raises ApiError (404) if it does not exist."""
-    path = object_path("containers", place.container, "archive")
-    with client.stream("HEAD", path, query={"path": place.path}) as response:
+    path = object_path("containers", target.container, "archive")
+    with client.stream("HEAD", path, query={"path": target.path}) as response:
         return _parse_stat_header(response)
 
 
@@ -45,41 +45,41 @@ def _parse_stat_header(response: Response) -> PathStat:
     return PathStat(int(raw["mode"]), raw.get("linkTarget") or "")
 
 
-def resolve_container_target(client: Client, place: CopyPath) -> tuple[CopyPath, PathKind]:
+def resolve_container_target(client: Client, target: CopyPath) -> tuple[CopyPath, PathKind]:
     """Follow symlinks at a target in the container, and return the final path and its kind."""
     for _ in range(_MAX_LINKS):
         try:
-            found = stat_container_path(client, place)
+            stat = stat_container_path(client, target)
         except ApiError as error:
             if error.status != 404:
                 raise
-            return place, PathKind(exists=False)
-        if not found.mode & _MODE_SYMLINK:
-            return place, PathKind(exists=True, folder=found.is_dir)
-        place = _resolve_link(place, found.link)
-    raise CliError(f"too many links at {place.path}")
+            return target, PathKind(exists=False)
+        if not stat.mode & _MODE_SYMLINK:
+            return target, PathKind(exists=True, folder=stat.is_dir)
+        target = _resolve_link(target, stat.link)
+    raise CliError(f"too many links at {target.path}")
 
 
-def follow_source_link(client: Client, place: CopyPath) -> CopyPath:
-    """Return the path that a symlink in the container points to, or `place` if it is not a symlink."""
-    found = stat_container_path(client, place)
-    return _resolve_link(place, found.link) if found.mode & _MODE_SYMLINK else place
+def follow_source_link(client: Client, source: CopyPath) -> CopyPath:
+    """Return the path that a symlink in the container points to, or `source` if it is not a symlink."""
+    stat = stat_container_path(client, source)
+    return _resolve_link(source, stat.link) if stat.mode & _MODE_SYMLINK else source
 
 
-def _resolve_link(place: CopyPath, link: str) -> CopyPath:
-    return place._replace(path=os.path.normpath(os.path.join(os.path.dirname(place.path.rstrip("/")), link)))
+def _resolve_link(source: CopyPath, link: str) -> CopyPath:
+    return source._replace(path=os.path.normpath(os.path.join(os.path.dirname(source.path.rstrip("/")), link)))
 
 
-def download_archive(client: Client, place: CopyPath, *, sparse: bool = False) -> tuple[Response, PathStat]:
+def download_archive(client: Client, source: CopyPath, *, sparse: bool = False) -> tuple[Response, PathStat]:
     """Return the open archive stream of a path, and its stat result. With `sparse`, the daemon may omit holes in files."""
-    query = {"path": place.path, "sparse": sparse or None}
-    response = client.stream("GET", object_path("containers", place.container, "archive"), query=query)
+    query = {"path": source.path, "sparse": sparse or None}
+    response = client.stream("GET", object_path("containers", source.container, "archive"), query=query)
     return response, _parse_stat_header(response)
 
 
-def upload_archive(client: Client, container: str, folder: str, archive: Iterable[bytes], *, owners: bool) -> None:
+def upload_archive(client: Client, container: str, directory: str, archive: Iterable[bytes], *, owners: bool) -> None:
     """Upload an archive and extract it into a directory of the container."""
-    query: dict[str, Any] = {"path": folder, "noOverwriteDirNonDir": True, "copyUIDGID": owners or None}
+    query: dict[str, Any] = {"path": directory, "noOverwriteDirNonDir": True, "copyUIDGID": owners or None}
     path = object_path("containers", container, "archive")
     with client.stream("PUT", path, query=query, body=archive, kind="application/x-tar") as response:
         response.read()

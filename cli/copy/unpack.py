@@ -29,30 +29,30 @@ class ChunkReader(io.RawIOBase):
 
     def read(self, size: int = -1) -> bytes:
         parts = [self._buffer]
-        have = len(self._buffer)
-        while size < 0 or have < size:
-            piece = next(self._chunks, b"")
-            if not piece:
+        length = len(self._buffer)
+        while size < 0 or length < size:
+            chunk = next(self._chunks, b"")
+            if not chunk:
                 break
-            parts.append(piece)
-            have += len(piece)
-        whole = b"".join(parts)
-        end = len(whole) if size < 0 else size
-        self._buffer = whole[end:]
-        return whole[:end]
+            parts.append(chunk)
+            length += len(chunk)
+        data = b"".join(parts)
+        end = len(data) if size < 0 else size
+        self._buffer = data[end:]
+        return data[:end]
 
 
-def extract_tar(chunks: Iterator[bytes], landing: CopyDestination, *, owners: bool = False) -> None:
-    """Extract an archive, renaming its root to `landing.name`. `owners` preserves user and group IDs."""
-    if not os.path.isdir(landing.folder):
-        raise CliError(f"the folder {landing.folder} does not exist")
+def extract_tar(chunks: Iterator[bytes], dest: CopyDestination, *, owners: bool = False) -> None:
+    """Extract an archive, renaming its root to the destination's name. `owners` preserves user and group IDs."""
+    if not os.path.isdir(dest.folder):
+        raise CliError(f"the folder {dest.folder} does not exist")
     try:
         with tarfile.open(fileobj=ChunkReader(chunks), mode="r|") as archive:
-            _TarExtractor(archive, landing, owners).run()
+            _TarExtractor(archive, dest, owners).run()
     except tarfile.TarError as error:
         raise CliError(f"the container's archive is broken: {error}") from None
     except OSError as error:
-        raise CliError(f"cannot write {error.filename or landing.folder}: {error.strerror or error}") from None
+        raise CliError(f"cannot write {error.filename or dest.folder}: {error.strerror or error}") from None
 
 
 class _TarExtractor:
@@ -68,22 +68,22 @@ class _TarExtractor:
 
     def run(self) -> None:
         for member in self._archive:
-            placed = self._relocate_member(member)
-            if placed is not None:
-                self._extract(placed)
-        for folder in reversed(self._directories):
-            self._set_directory_metadata(folder)
+            renamed = self._relocate_member(member)
+            if renamed is not None:
+                self._extract(renamed)
+        for directory in reversed(self._directories):
+            self._set_directory_metadata(directory)
 
     def _relocate_member(self, member: tarfile.TarInfo) -> tarfile.TarInfo | None:
         """Return a renamed copy of the member, or None for the archive's root if only the contents are copied."""
         name = self._destination_name(member.name)
         if not name:
             return None
-        placed = copy.copy(member)  # TarInfo.replace is missing in Debian 12
-        placed.name = name
+        renamed = copy.copy(member)  # TarInfo.replace is missing in Debian 12
+        renamed.name = name
         if member.islnk():
-            placed.linkname = self._destination_name(member.linkname)
-        return placed
+            renamed.linkname = self._destination_name(member.linkname)
+        return renamed
 
     def _destination_name(self, name: str) -> str:
         """Replace the first path component with the destination name."""
@@ -114,14 +114,14 @@ class _TarExtractor:
         os.makedirs(target, mode=0o700, exist_ok=True)
         self._directories.append(member)
 
-    def _set_directory_metadata(self, folder: tarfile.TarInfo) -> None:
+    def _set_directory_metadata(self, member: tarfile.TarInfo) -> None:
         """Set a directory's permissions and times, after its contents have been extracted."""
-        target = os.path.join(self._root, folder.name)
-        self._check_within_root(target, folder.name)
+        target = os.path.join(self._root, member.name)
+        self._check_within_root(target, member.name)
         if self._preserve_owners:
-            os.chown(target, folder.uid, folder.gid)
-        os.chmod(target, folder.mode & 0o7777)
-        os.utime(target, (folder.mtime, folder.mtime))
+            os.chown(target, member.uid, member.gid)
+        os.chmod(target, member.mode & 0o7777)
+        os.utime(target, (member.mtime, member.mtime))
 
     def _check_within_root(self, path: str, name: str) -> None:
         real = os.path.realpath(path)

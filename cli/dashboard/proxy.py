@@ -45,15 +45,15 @@ class DaemonProxy:
                 data=data,
                 headers=_forwarded_headers(request) | headers,
                 allow_redirects=False,
-            ) as answer:
-                return await relay_response(request, answer)
+            ) as response:
+                return await relay_response(request, response)
         except (aiohttp.ClientError, OSError) as error:
             raise self._unavailable_error(error) from None
 
     async def _forward_websocket(self, request: web.Request) -> web.StreamResponse:
         """Relay messages between a WebSocket to the browser and one to the daemon."""
         try:
-            there = await self._session.ws_connect(
+            upstream = await self._session.ws_connect(
                 self._upstream_url(request), max_msg_size=0, compress=0 if self._endpoint.path else 15
             )
         except aiohttp.WSServerHandshakeError as error:
@@ -63,18 +63,20 @@ class DaemonProxy:
             ) from None
         except (aiohttp.ClientError, OSError) as error:
             raise self._unavailable_error(error) from None
-        async with there:
-            here = web.WebSocketResponse(heartbeat=30, max_msg_size=_MAX_MESSAGE_SIZE, compress=False)
-            await here.prepare(request)
-            ways = [asyncio.ensure_future(_copy_messages(*ends)) for ends in ((here, there), (there, here))]
+        async with upstream:
+            browser = web.WebSocketResponse(heartbeat=30, max_msg_size=_MAX_MESSAGE_SIZE, compress=False)
+            await browser.prepare(request)
+            relays = [
+                asyncio.ensure_future(_copy_messages(*pair)) for pair in ((browser, upstream), (upstream, browser))
+            ]
             try:
-                await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait(relays, return_when=asyncio.FIRST_COMPLETED)
             finally:
-                for way in ways:
-                    way.cancel()
-                await asyncio.gather(*ways, return_exceptions=True)
-            await here.close()
-        return here
+                for relay in relays:
+                    relay.cancel()
+                await asyncio.gather(*relays, return_exceptions=True)
+            await browser.close()
+        return browser
 
     def _upstream_url(self, request: web.Request) -> URL:
         return URL(f"{self._base_url}{request.rel_url}", encoded=True)
@@ -88,11 +90,11 @@ class DaemonProxy:
 async def open_daemon_proxy(endpoint: Endpoint) -> AsyncIterator[DaemonProxy]:
     """Yield a proxy to the daemon. Raises ConnectError if the TLS files are unusable."""
     try:
-        encrypted = tls_context(endpoint.tls) if endpoint.tls else False
+        context = tls_context(endpoint.tls) if endpoint.tls else False
     except (ssl.SSLError, OSError) as error:
         raise ConnectError(f"TLS with {endpoint.host} failed: {error}. Check the context's certificates") from None
     connector = (
-        aiohttp.UnixConnector(endpoint.path, limit=0) if endpoint.path else aiohttp.TCPConnector(ssl=encrypted, limit=0)
+        aiohttp.UnixConnector(endpoint.path, limit=0) if endpoint.path else aiohttp.TCPConnector(ssl=context, limit=0)
     )
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
     async with aiohttp.ClientSession(
@@ -103,15 +105,17 @@ async def open_daemon_proxy(endpoint: Endpoint) -> AsyncIterator[DaemonProxy]:
 
 def _forwarded_headers(request: web.Request) -> dict[str, str]:
     """Return the request headers without the browser-specific ones, so that the daemon sees an ordinary CLI request."""
-    given = forwardable_headers(request.headers).items()
-    kept = {n: text for n, text in given if n.lower() not in _BROWSER_ONLY_HEADERS and not n.lower().startswith("sec-")}
-    return kept | {"User-Agent": USER_AGENT}
+    items = forwardable_headers(request.headers).items()
+    allowed = {
+        n: text for n, text in items if n.lower() not in _BROWSER_ONLY_HEADERS and not n.lower().startswith("sec-")
+    }
+    return allowed | {"User-Agent": USER_AGENT}
 
 
-async def _copy_messages(source: WebSocket, to: WebSocket) -> None:
+async def _copy_messages(source: WebSocket, target: WebSocket) -> None:
     with suppress(ConnectionError):
         async for message in source:
             if message.type is WSMsgType.BINARY:
-                await to.send_bytes(message.data)
+                await target.send_bytes(message.data)
             elif message.type is WSMsgType.TEXT:
-                await to.send_str(message.data)
+                await target.send_str(message.data)

@@ -43,28 +43,28 @@ def run_dashboard(endpoint: Endpoint, client: Client, name: str, port: int, *, b
 
 def _fetch_session_info(client: Client) -> Json:
     try:
-        found: Json = client.get(f"{dashboard.PREFIX}/session")
+        info: Json = client.get(f"{dashboard.PREFIX}/session")
     except ApiError as error:
         if error.status != 404:
             raise
         raise CliError(
             "this daemon knows no dashboard: it is not Shoal's, or of an earlier release, to be upgraded first"
         ) from None
-    return found
+    return info
 
 
 async def _serve(
     endpoint: Endpoint, client: Client, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool
 ) -> None:
-    loop, ended = asyncio.get_running_loop(), asyncio.Event()
-    for number in _STOP_SIGNALS:
-        loop.add_signal_handler(number, ended.set)
+    loop, stopped = asyncio.get_running_loop(), asyncio.Event()
+    for signum in _STOP_SIGNALS:
+        loop.add_signal_handler(signum, stopped.set)
     async with open_daemon_proxy(endpoint) as daemon:
         server = DashboardServer(
             daemon, BrowserAuth(), files, session, partial(complete_deployment, DeployNode(client))
         )
-        async with server.open(port) as address:
-            echo(f"The dashboard of {session['server']} is at\n\n    {address}\n\nfor one browser. Ctrl-C ends it.")
+        async with server.open(port) as url:
+            echo(f"The dashboard of {session['server']} is at\n\n    {url}\n\nfor one browser. Ctrl-C ends it.")
             if browser:
-                open_browser(address)
-            await ended.wait()
+                open_browser(url)
+            await stopped.wait()

@@ -79,8 +79,8 @@ class DashboardServer:
                 raise CliError(
                     f"cannot listen on port {port} of {_LISTEN_ADDRESS}: {reason}. Choose another --port"
                 ) from None
-            host, taken = runner.addresses[0]
-            yield f"http://{host}:{taken}{PREFIX}/#/enter?ticket={self._auth.ticket}"
+            host, bound_port = runner.addresses[0]
+            yield f"http://{host}:{bound_port}{PREFIX}/#/enter?ticket={self._auth.ticket}"
         finally:
             await runner.cleanup()
 
@@ -140,12 +140,12 @@ class DashboardServer:
 
     async def _deploy(self, request: web.Request) -> web.StreamResponse:
         """Forward a deployment with the user's registry credentials added, so that the page never sees them."""
-        wanted = parse_json(await request.read(), Json)
+        deployment = parse_json(await request.read(), Json)
         try:
-            found, headers = await asyncio.to_thread(self._complete_deployment, request.match_info["name"], wanted)
+            body, headers = await asyncio.to_thread(self._complete_deployment, request.match_info["name"], deployment)
         except CliError as error:
             raise Unavailable(error.message) from None
-        return await self._daemon.forward(request, msgspec.json.encode(found), **headers)
+        return await self._daemon.forward(request, msgspec.json.encode(body), **headers)
 
     async def _forward(self, request: web.Request) -> web.StreamResponse:
         return await self._daemon.forward(request)

@@ -42,25 +42,25 @@ class ChangeLog:
 
     def record_build(self, until: int) -> None:
         """Drop the changes up to `until` that a newly built image contains. Files with `initial_sync` are reset to 0 instead."""
-        numbers = {}
-        for (rule, path), number in self._sequence_by_file.items():
-            if number > until or not self._rules[rule].built:
-                numbers[rule, path] = number
+        sequences = {}
+        for (rule, path), sequence in self._sequence_by_file.items():
+            if sequence > until or not self._rules[rule].built:
+                sequences[rule, path] = sequence
             elif self._rules[rule].trigger.initial_sync:
-                numbers[rule, path] = 0
-        self._sequence_by_file = numbers
+                sequences[rule, path] = 0
+        self._sequence_by_file = sequences
 
-    def pending_since(self, had: int, begun: int) -> PendingSync:
-        """Return the work for a container that is synced up to change `had` and whose process started at change `begun`."""
+    def pending_since(self, synced: int, started: int) -> PendingSync:
+        """Return the work for a container that is synced up to change `synced` and whose process started at change `started`."""
         files, restart, commands = dict[str, str](), False, dict[int, dict[str, Any]]()
-        for (number, path), change in self._sequence_by_file.items():
-            rule = self._rules[number]
+        for (index, path), change in self._sequence_by_file.items():
+            rule = self._rules[index]
             if rule.action == RESTART:
-                restart = restart or change > max(had, begun)
-            elif change > had:
+                restart = restart or change > max(synced, started)
+            elif change > synced:
                 files[rule.container_path(path)] = path
                 restart = restart or (rule.action == SYNC_RESTART and change > 0)
                 if rule.trigger.command and change > 0:
-                    commands[number] = rule.trigger.command
+                    commands[index] = rule.trigger.command
         tops = frozenset(rule.top for rule in self._rules)
-        return PendingSync(files, restart, [commands[number] for number in sorted(commands)], self.last_sequence, tops)
+        return PendingSync(files, restart, [commands[index] for index in sorted(commands)], self.last_sequence, tops)

@@ -52,44 +52,46 @@ def load_watch_rules(project: Project, *, builds: bool = True) -> list[Rule]:
     """Return the watch rules of the selected services. `builds` is false with --no-build. Raises CliError."""
     compose, contexts = project.compose, plan_builds(project)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
-        found = [
+        rules = [
             rule
             for name, service in compose["services"].items()
             if not project.only or name in project.only
             for trigger in parse_watch_rules(service.get("develop"), f"services.{name}.develop")
             for rule in _resolve_trigger(trigger, name, compose, contexts.get(name), builds=builds)
         ]
-        if not found:
+        if not rules:
             raise ComposeError(
                 "services", "none has a key develop.watch, which says what is to be done when files change"
             )
-    return found
+    return rules
 
 
 def _resolve_trigger(
     trigger: WatchRule, name: str, compose: Compose, build: ServiceBuild | None, *, builds: bool
 ) -> Iterator[Rule]:
-    """Yield the rule for a trigger, or nothing if the path to sync is already bind-mounted. Raises Fault."""
+    """Yield the rule for a trigger, or nothing if the path to sync is already bind-mounted. Raises ComposeError."""
     _check_trigger(trigger, build, builds=builds)
-    top = os.path.realpath(compose.resolve_path(trigger.path))
+    root = os.path.realpath(compose.resolve_path(trigger.path))
     if trigger.syncs and any(
-        _is_within(top, folder) for folder in _bind_mount_sources(compose["services"][name], compose, name)
+        _is_within(root, source) for source in _bind_mount_sources(compose["services"][name], compose, name)
     ):
         grammar.echo(f"Ignoring {trigger.where}: {trigger.path} is a volume of the container already", err=True)
         return
     context = os.path.realpath(build.sources.place) if build and os.path.isdir(build.sources.place) else ""
     dockerfile = build.sources.dockerfile if build else ""
-    left_out = [PathPatterns(top, "\n".join(trigger.ignore))]
+    excluded = [PathPatterns(root, "\n".join(trigger.ignore))]
     if context:
         dockerfile = dockerfile or os.path.join(context, "Dockerfile")
-        left_out.append(PathPatterns(context, read_dockerignore(context, dockerfile)))
-    never = _project_definition_files(compose, context, dockerfile) - {top} if trigger.syncs else ()
-    included = PathPatterns(top, "\n".join(trigger.include)) if trigger.include else None
-    yield Rule(name, trigger, top, FileFilter(left_out, included, never), bool(context) and _is_within(top, context))
+        excluded.append(PathPatterns(context, read_dockerignore(context, dockerfile)))
+    skipped = _project_definition_files(compose, context, dockerfile) - {root} if trigger.syncs else ()
+    included = PathPatterns(root, "\n".join(trigger.include)) if trigger.include else None
+    yield Rule(
+        name, trigger, root, FileFilter(excluded, included, skipped), bool(context) and _is_within(root, context)
+    )
 
 
 def _check_trigger(trigger: WatchRule, build: ServiceBuild | None, *, builds: bool) -> None:
-    """Check the requirements that matter only for watching, not for a plain deploy. Raises Fault."""
+    """Check the requirements that matter only for watching, not for a plain deploy. Raises ComposeError."""
     if trigger.action == REBUILD and not build:
         raise ComposeError(f"{trigger.where}.action", "there is nothing to rebuild: the service has no build")
     if trigger.action == REBUILD and not builds:
@@ -109,24 +111,24 @@ def _project_definition_files(compose: Compose, context: str, dockerfile: str) -
     secrets = [
         compose.resolve_path(str(secret["file"])) for secret in compose["secrets"].values() if secret.get("file")
     ]
-    given = (*files, *secrets, dockerfile, os.path.join(context, DOCKERIGNORE))
-    return compose.files | {os.path.realpath(path) for path in given if path}
+    paths = (*files, *secrets, dockerfile, os.path.join(context, DOCKERIGNORE))
+    return compose.files | {os.path.realpath(path) for path in paths if path}
 
 
 def _bind_mount_sources(service: dict[str, Any], compose: Compose, name: str) -> Iterator[str]:
     where = f"services.{name}.volumes"
     for volume in as_list(service.get("volumes"), where):
-        given = expand_mount(volume, where)
-        if given.get("type") == "bind" and given.get("source"):
-            yield os.path.realpath(compose.resolve_path(as_str(given["source"], where)))
+        mount = expand_mount(volume, where)
+        if mount.get("type") == "bind" and mount.get("source"):
+            yield os.path.realpath(compose.resolve_path(as_str(mount["source"], where)))
 
 
-def _is_within(path: str, folder: str) -> bool:
-    return path == folder or path.startswith(folder.rstrip("/") + "/")
+def _is_within(path: str, directory: str) -> bool:
+    return path == directory or path.startswith(directory.rstrip("/") + "/")
 
 
 class PathPatterns:
-    """Matches paths under `folder` against .dockerignore patterns. Raises InvalidArgument."""
+    """Matches paths under a root directory against .dockerignore patterns. Raises InvalidArgument."""
 
     def __init__(self, folder: str, text: str) -> None:
         self._root_prefix = folder.rstrip("/") + "/"
@@ -135,8 +137,8 @@ class PathPatterns:
     def matches(self, path: str) -> bool:
         return path.startswith(self._root_prefix) and self._ignore.excludes(path[len(self._root_prefix) :])
 
-    def may_reinclude_below(self, folder: str) -> bool:
-        return self._ignore.may_include_below(folder[len(self._root_prefix) :])
+    def may_reinclude_below(self, directory: str) -> bool:
+        return self._ignore.may_include_below(directory[len(self._root_prefix) :])
 
 
 class FileFilter:
@@ -165,5 +167,6 @@ class FileFilter:
         if path in self._excluded_paths or _TEMPORARY_FILE_PATTERN.fullmatch(path.rpartition("/")[2]):
             return False
         return not any(
-            out.matches(path) and not (folder and out.may_reinclude_below(path)) for out in self._exclude_patterns
+            patterns.matches(path) and not (folder and patterns.may_reinclude_below(path))
+            for patterns in self._exclude_patterns
         )

@@ -61,9 +61,9 @@ class WatchSession:
         self._stack_removed = False
         self._pruner = ImagePruner(client) if prune else None
         self._scan_trees(None)
-        for number, (rule, tree) in enumerate(zip(self._rules, self._trees, strict=True)):
+        for index, (rule, tree) in enumerate(zip(self._rules, self._trees, strict=True)):
             if rule.trigger.syncs and rule.trigger.initial_sync:
-                self._change_logs[rule.service].add_initial_files(number, tree.all_paths())
+                self._change_logs[rule.service].add_initial_files(index, tree.all_paths())
             if not os.path.exists(rule.top):
                 _print_status(f"{rule.trigger.where}.path: {rule.trigger.path} is not there yet")
 
@@ -84,55 +84,58 @@ class WatchSession:
         """Watch files until the stack is removed. `plan` is that of a deployment in progress, if any."""
         self._deploy_monitor = DeploymentMonitor(self._client, plan) if plan else None
         _print_status(f"Watching the files of {', '.join(sorted(self._change_logs))}")
-        asked = 0.0
+        polled_at = 0.0
         while not self._stack_removed:
             self._handle_changes(self._collect_changes())
-            if time.monotonic() - asked >= TASK_POLL_INTERVAL:
+            if time.monotonic() - polled_at >= TASK_POLL_INTERVAL:
                 try:
                     self._restart_exited_services()
                     self._poll_tasks()
                 except (ApiError, ConnectError) as error:
                     self._report_if_changed("", error.message)
-                asked = time.monotonic()
+                polled_at = time.monotonic()
             self._start_syncs()
 
     def _collect_changes(self) -> dict[int, set[str]]:
         """Collect changed paths by rule index until the changes pause."""
-        found: dict[int, set[str]] = {}
-        news, end = self._scan_trees(self._watcher.wait(TASK_POLL_INTERVAL)), time.monotonic() + MAX_BATCH_DURATION
-        while news:
-            for number, paths in news.items():
-                found.setdefault(number, set()).update(paths)
-            news = self._scan_trees(self._watcher.wait(DEBOUNCE_DELAY)) if time.monotonic() < end else {}
-        return found
+        batch: dict[int, set[str]] = {}
+        changes, deadline = (
+            self._scan_trees(self._watcher.wait(TASK_POLL_INTERVAL)),
+            time.monotonic() + MAX_BATCH_DURATION,
+        )
+        while changes:
+            for index, paths in changes.items():
+                batch.setdefault(index, set()).update(paths)
+            changes = self._scan_trees(self._watcher.wait(DEBOUNCE_DELAY)) if time.monotonic() < deadline else {}
+        return batch
 
-    def _scan_trees(self, folders: Collection[str] | None) -> dict[int, list[str]]:
-        begun, found = time.monotonic(), {}
-        for number, tree in enumerate(self._trees):
+    def _scan_trees(self, directories: Collection[str] | None) -> dict[int, list[str]]:
+        started_at, changes = time.monotonic(), {}
+        for index, tree in enumerate(self._trees):
             try:
-                found[number] = tree.scan_changes(folders)
+                changes[index] = tree.scan_changes(directories)
             except TooManyFiles:
-                where = self._rules[number].trigger.where
+                where = self._rules[index].trigger.where
                 raise CliError(
                     f"{self._project.compose.location(where)}: {where}: "
                     f"there are more than {MAX_WATCHED_FILES:,} files: name a smaller folder, or what "
                     "need not be followed under ignore",
                     EXIT_INVALID_COMPOSE,
                 ) from None
-        if folders is None:
-            self._watcher.scan_duration = time.monotonic() - begun
-        return {number: paths for number, paths in found.items() if paths}
+        if directories is None:
+            self._watcher.scan_duration = time.monotonic() - started_at
+        return {index: paths for index, paths in changes.items() if paths}
 
     def _handle_changes(self, batch: dict[int, set[str]]) -> None:
-        rebuilt = dict[str, None]()
-        for number, paths in batch.items():
-            rule = self._rules[number]
+        to_rebuild = dict[str, None]()
+        for index, paths in batch.items():
+            rule = self._rules[index]
             if rule.action == REBUILD:
-                rebuilt[rule.service] = None
+                to_rebuild[rule.service] = None
             else:
-                self._change_logs[rule.service].record_changes(number, paths)
-        if rebuilt:
-            self._rebuild([*rebuilt])
+                self._change_logs[rule.service].record_changes(index, paths)
+        if to_rebuild:
+            self._rebuild([*to_rebuild])
 
     def _rebuild(self, names: list[str]) -> None:
         """Rebuild and redeploy services. As with `shoal up`, their tasks are replaced according to `update_config`."""
@@ -158,8 +161,12 @@ class WatchSession:
         label = {"label": [f"{STACK_LABEL}={self._project.name}"]}
         tasks = self._client.get("/tasks", filters=label)
         self._stack_removed = not tasks and not self._client.get("/services", filters=label)
-        seen = [one for one in find_sync_targets(self._project.name, tasks) if one.place.service in self._change_logs]
-        self._syncers = {one.container: self._get_syncer(one) for one in seen}
+        targets = [
+            target
+            for target in find_sync_targets(self._project.name, tasks)
+            if target.place.service in self._change_logs
+        ]
+        self._syncers = {target.container: self._get_syncer(target) for target in targets}
         self._report_if_changed("", "")
         if self._deploy_monitor is not None:
             states = self._deploy_monitor.poll_health()
@@ -170,34 +177,42 @@ class WatchSession:
                 if self._pruner:
                     self._pruner.prune()
 
-    def _get_syncer(self, seen: SyncTarget) -> ContainerSyncer:
-        found = self._syncers.get(seen.container)
-        if found is None:
-            had, begun = (
-                self._inherited_sequences.pop(seen.place, NEVER_SYNCED),
-                self._change_logs[seen.place.service].last_sequence,
+    def _get_syncer(self, target: SyncTarget) -> ContainerSyncer:
+        syncer = self._syncers.get(target.container)
+        if syncer is None:
+            synced, started = (
+                self._inherited_sequences.pop(target.place, NEVER_SYNCED),
+                self._change_logs[target.place.service].last_sequence,
             )
-            service, slot, node = seen.place
+            service, slot, node = target.place
             name = f"{service}.{self._names.node_name(node) if slot == node else slot}"
-            return ContainerSyncer(self._client, seen, name, had, begun, _print_status)
-        found.target = seen
-        return found
+            return ContainerSyncer(self._client, target, name, synced, started, _print_status)
+        syncer.target = target
+        return syncer
 
     def _restart_exited_services(self) -> None:
         """Restart services whose tasks have exited. These start together, so wait until all of them are synced."""
         for id, name in {
-            (one.target.service, one.target.place.service) for one in self._syncers.values() if one.needs_restart
+            (syncer.target.service, syncer.target.place.service)
+            for syncer in self._syncers.values()
+            if syncer.needs_restart
         }:
-            ended = [one for one in self._syncers.values() if one.target.has_exited and one.target.service == id]
-            if any(one.synced_sequence < self._change_logs[name].last_sequence and not one.error for one in ended):
+            exited = [
+                syncer for syncer in self._syncers.values() if syncer.target.has_exited and syncer.target.service == id
+            ]
+            if any(
+                syncer.synced_sequence < self._change_logs[name].last_sequence and not syncer.error for syncer in exited
+            ):
                 continue
             # unless the user stopped the service
-            if any(now.wanted for _, now in fetch_service_health(self._client, id=[id])):
-                self._inherited_sequences |= {one.target.place: one.synced_sequence for one in ended if not one.error}
+            if any(health.wanted for _, health in fetch_service_health(self._client, id=[id])):
+                self._inherited_sequences |= {
+                    syncer.target.place: syncer.synced_sequence for syncer in exited if not syncer.error
+                }
                 self._client.post(f"/shoal/v1/cluster{object_path('services', id, 'start')}")
                 _print_status(f"{name}: starts again")
-            for one in ended:
-                one.mark_restarted()
+            for syncer in exited:
+                syncer.mark_restarted()
 
     def _report_if_changed(self, name: str, text: str) -> None:
         if text and text != self._last_messages.get(name):
@@ -205,10 +220,10 @@ class WatchSession:
         self._last_messages[name] = text
 
     def _start_syncs(self) -> None:
-        for replica in self._syncers.values():
-            changes = self._change_logs[replica.target.place.service]
-            if replica.synced_sequence < changes.last_sequence and replica.can_sync:
-                replica.start_sync(changes.pending_since(replica.synced_sequence, replica.start_sequence))
+        for syncer in self._syncers.values():
+            changes = self._change_logs[syncer.target.place.service]
+            if syncer.synced_sequence < changes.last_sequence and syncer.can_sync:
+                syncer.start_sync(changes.pending_since(syncer.synced_sequence, syncer.start_sequence))
 
 
 def _print_status(text: str) -> None:

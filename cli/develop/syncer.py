@@ -29,8 +29,7 @@ ExecHook = dict[str, Any]
 
 class ContainerSyncer:
     """Keeps one container in sync, using a separate thread so that an unresponsive node does not delay the others.
-
-    `name` is the task's name. `had` is the last change that the container had when it was first seen, and `begun` the latest
+    `name` is the task's name. `synced` is the last change that the container had when it was first seen, and `started` the latest
     change at that time.
     """
 
@@ -53,120 +52,122 @@ class ContainerSyncer:
     @property
     def needs_restart(self) -> bool:
         """Whether the process has exited and should run again now that its files are synced."""
-        in_vain = self.target.state == "failed" and time.monotonic() - self._first_synced_at < _STARTUP_FAILURE_WINDOW
-        return self.target.has_exited and (self._restart_pending or in_vain)
+        failed_early = (
+            self.target.state == "failed" and time.monotonic() - self._first_synced_at < _STARTUP_FAILURE_WINDOW
+        )
+        return self.target.has_exited and (self._restart_pending or failed_early)
 
     def mark_restarted(self) -> None:
         """Record that a new task has been started in place of this one."""
         self._restart_pending, self._first_synced_at = False, -math.inf
 
-    def start_sync(self, due: PendingSync) -> None:
-        if not (due.files or due.restart):
-            self.synced_sequence = due.until
+    def start_sync(self, pending: PendingSync) -> None:
+        if not (pending.files or pending.restart):
+            self.synced_sequence = pending.until
             return
-        self._thread = Thread(target=self._sync_with_limit, args=(due,), daemon=True)
+        self._thread = Thread(target=self._sync_with_limit, args=(pending,), daemon=True)
         self._thread.start()
 
-    def _sync_with_limit(self, due: PendingSync) -> None:
+    def _sync_with_limit(self, pending: PendingSync) -> None:
         with _SYNC_SEMAPHORE:
-            self._apply_changes(due)
+            self._apply_changes(pending)
 
-    def _apply_changes(self, due: PendingSync) -> None:
+    def _apply_changes(self, pending: PendingSync) -> None:
         try:
-            self._sync_files(due.files, due.tops)
-            done = [f"{len(due.files)} file{'s' * (len(due.files) != 1)} synced"] if due.files else []
-            if self.synced_sequence == NEVER_SYNCED and due.files:
+            self._sync_files(pending.files, pending.tops)
+            actions = [f"{len(pending.files)} file{'s' * (len(pending.files) != 1)} synced"] if pending.files else []
+            if self.synced_sequence == NEVER_SYNCED and pending.files:
                 self._first_synced_at = time.monotonic()
             if self.target.has_exited:
-                self._restart_pending = self._restart_pending or due.restart
-            elif (state := self._fetch_container_state()) == "exited" or (state == "created" and due.commands):
+                self._restart_pending = self._restart_pending or pending.restart
+            elif (state := self._fetch_container_state()) == "exited" or (state == "created" and pending.commands):
                 self._schedule_retry()  # wait for the task's state to update; hooks need a running process
                 return
             elif state != "created":  # a process that has not started yet will see the new files
-                done += self._run_post_sync_actions(due)
-            self.synced_sequence = self.start_sequence = due.until
+                actions += self._run_post_sync_actions(pending)
+            self.synced_sequence = self.start_sequence = pending.until
             self.error = ""
             self._backoff.reset()
-            if done:
-                self._report(f"{self._name}: {', '.join(done)}")
+            if actions:
+                self._report(f"{self._name}: {', '.join(actions)}")
         except CliError as error:
             self._record_failure(error.message)
 
-    def _record_failure(self, trouble: str) -> None:
-        if trouble != self.error:
-            self._report(f"{self._name}: {trouble}")
-        self.error = trouble
+    def _record_failure(self, error: str) -> None:
+        if error != self.error:
+            self._report(f"{self._name}: {error}")
+        self.error = error
         self._schedule_retry()
 
     def _schedule_retry(self) -> None:
         self._retry_at = time.monotonic() + self._backoff.next_delay()
 
-    def _sync_files(self, files: Mapping[str, str], tops: Collection[str]) -> None:
-        kept, gone = _split_uploads_and_removals(files, tops)
-        where = object_path("containers", self._id, "archive")
+    def _sync_files(self, files: Mapping[str, str], roots: Collection[str]) -> None:
+        uploads, removals = _split_uploads_and_removals(files, roots)
+        path = object_path("containers", self._id, "archive")
         try:
-            if gone:
-                self._client.post(f"{where}/remove", {"Paths": gone})
+            if removals:
+                self._client.post(f"{path}/remove", {"Paths": removals})
         except ApiError as error:
             if error.status >= 500:
                 raise
             self._report(f"{self._name}: what is gone here stays there: {error.reason}")
-        if kept:
+        if uploads:
             query = {"path": "/", "copyUIDGID": True, "keepLinks": True}
-            self._client.stream("PUT", where, query=query, body=_pack_files(kept), kind="application/x-tar").close()
+            self._client.stream("PUT", path, query=query, body=_pack_files(uploads), kind="application/x-tar").close()
 
     def _fetch_container_state(self) -> str:
         return str(self._client.get(object_path("containers", self._id, "json"))["State"]["Status"])
 
-    def _run_post_sync_actions(self, due: PendingSync) -> Iterator[str]:
+    def _run_post_sync_actions(self, pending: PendingSync) -> Iterator[str]:
         """Restart the container and run the exec hooks as required, yielding a description of each action."""
-        if due.restart:
+        if pending.restart:
             self._client.post(object_path("containers", self._id, "restart"))
             yield "restarted"
         # a failed hook is not retried, since it would fail again
-        self.synced_sequence = self.start_sequence = due.until
-        for hook in due.commands:
+        self.synced_sequence = self.start_sequence = pending.until
+        for hook in pending.commands:
             self._run_hook(hook)
             yield f"ran {' '.join(hook['Command'])}"
 
     def _run_hook(self, hook: ExecHook) -> None:
         """Run an exec hook and print its output. Raises CliError if it fails."""
-        words = {"Cmd" if name == "Command" else name: value for name, value in hook.items()}
-        made = self._client.post(
-            object_path("containers", self._id, "exec"), {**words, "AttachStdout": True, "AttachStderr": True}
+        config = {"Cmd" if name == "Command" else name: value for name, value in hook.items()}
+        exec_id = self._client.post(
+            object_path("containers", self._id, "exec"), {**config, "AttachStdout": True, "AttachStderr": True}
         )["Id"]
-        output, splitter = b"", FrameDecoder()
-        with self._client.hijack(object_path("exec", made, "start"), {"Detach": False, "Tty": False}) as connection:
+        output, decoder = b"", FrameDecoder()
+        with self._client.hijack(object_path("exec", exec_id, "start"), {"Detach": False, "Tty": False}) as connection:
             while data := connection.read_some():
-                output += b"".join(payload for _, payload in splitter.feed(data))
+                output += b"".join(payload for _, payload in decoder.feed(data))
         for line in output.decode(errors="replace").splitlines():
             self._report(f"{self._name}: {line}")
-        if code := wait_exec_exit_code(self._client, made):
+        if code := wait_exec_exit_code(self._client, exec_id):
             raise CliError(f"the command {' '.join(hook['Command'])[:200]!r} ended with exit code {code}")
 
 
-def _split_uploads_and_removals(files: Mapping[str, str], tops: Collection[str]) -> tuple[dict[str, str], list[str]]:
+def _split_uploads_and_removals(files: Mapping[str, str], roots: Collection[str]) -> tuple[dict[str, str], list[str]]:
     """Split files into those to upload and those to remove first.
 
     Paths whose parent directory is being replaced by a file or symlink disappear with it and need no removal.
     """
-    gone = {target for target, path in files.items() if _is_deleted(path, tops)}
-    kept = {target: path for target, path in sorted(files.items()) if target not in gone}
-    flat = {target for target, path in kept.items() if os.path.islink(path) or not os.path.isdir(path)}
-    return kept, [
-        target for target in _outermost_paths(gone) if flat.isdisjoint(map(str, PurePosixPath(target).parents))
+    deleted = {target for target, path in files.items() if _is_deleted(path, roots)}
+    uploads = {target: path for target, path in sorted(files.items()) if target not in deleted}
+    non_dirs = {target for target, path in uploads.items() if os.path.islink(path) or not os.path.isdir(path)}
+    return uploads, [
+        target for target in _outermost_paths(deleted) if non_dirs.isdisjoint(map(str, PurePosixPath(target).parents))
     ]
 
 
-def _is_deleted(path: str, tops: Collection[str]) -> bool:
+def _is_deleted(path: str, roots: Collection[str]) -> bool:
     """Return whether a file was deleted.
 
     An inaccessible file may still exist. A file whose parent directory became a symlink counts as deleted.
     """
-    folder = path
-    while folder not in tops:
-        folder = os.path.dirname(folder)
-        if folder not in tops and os.path.islink(folder):
+    parent = path
+    while parent not in roots:
+        parent = os.path.dirname(parent)
+        if parent not in roots and os.path.islink(parent):
             return True
     try:
         os.lstat(path)

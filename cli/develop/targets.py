@@ -42,11 +42,11 @@ def find_sync_targets(stack: str, tasks: Iterable[Task]) -> Iterator[SyncTarget]
     slots = defaultdict[str, list[Task]](list)
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
         slots[".".join(str(task["Name"]).removeprefix(f"{stack}_").split(".")[:2])].append(task)
-    for name, those in slots.items():
+    for name, history in slots.items():
         live = [
-            task for task in those if task["Status"]["State"] in LIVE_STATES and task["DesiredState"] in LIVE_STATES
+            task for task in history if task["Status"]["State"] in LIVE_STATES and task["DesiredState"] in LIVE_STATES
         ]
-        for task in live or those[-1:]:
+        for task in live or history[-1:]:
             container, state = task["Status"].get("ContainerStatus") or {}, task["Status"]["State"]
             if container.get("ContainerID") and state in (_ACTIVE_STATES if live else _EXITED_STATES):
                 service, _, slot = name.partition(".")

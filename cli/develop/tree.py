@@ -31,27 +31,27 @@ class FileTree:
         self._directories: dict[str, dict[str, FileSignature]] = {}
         self._entry_count = 0
 
-    def scan_changes(self, folders: Collection[str] | None = None) -> list[str]:
-        """Return the paths added, modified or deleted since the last scan, checking only `folders` if given.
+    def scan_changes(self, directories: Collection[str] | None = None) -> list[str]:
+        """Return the paths added, modified or deleted since the last scan, checking only `directories` if given.
 
         Parents are scanned first, because a symlink may have replaced a subdirectory.
         """
         before, self._root_signature = self._root_signature, _path_signature(self._root)
         if not _is_directory(self._root_signature):
             self._watch(os.path.dirname(self._root))
-            gone = [*self._drop_directory(self._root)]
+            deleted = [*self._drop_directory(self._root)]
             return (
-                gone
+                deleted
                 if self._root_signature == before or (_is_directory(before) and not self._root_signature)
-                else [self._root, *gone]
+                else [self._root, *deleted]
             )
-        if self._root_signature != before or folders is None:
+        if self._root_signature != before or directories is None:
             return [*self._scan_directory(self._root, deep=True)]
         return [
             path
-            for folder in sorted(folders)
-            if folder in self._directories
-            for path in self._scan_directory(folder, deep=False)
+            for directory in sorted(directories)
+            if directory in self._directories
+            for path in self._scan_directory(directory, deep=False)
         ]
 
     def all_paths(self) -> list[str]:
@@ -59,23 +59,25 @@ class FileTree:
         if not _is_directory(self._root_signature):
             return [self._root] if self._root_signature else []
         paths = (
-            (f"{folder}/{name}", mark) for folder, found in self._directories.items() for name, mark in found.items()
+            (f"{parent}/{name}", signature)
+            for parent, entries in self._directories.items()
+            for name, signature in entries.items()
         )
         return [
             path
-            for path, mark in paths
-            if not (_is_directory(mark) and self._directories.get(path)) and self._filter.is_watched(path)
+            for path, signature in paths
+            if not (_is_directory(signature) and self._directories.get(path)) and self._filter.is_watched(path)
         ]
 
-    def _scan_directory(self, folder: str, *, deep: bool) -> Iterator[str]:
-        self._watch(folder)
-        before, now = self._directories.get(folder, {}), self._read_directory(folder)
-        self._directories[folder] = now
-        self._entry_count += len(now) - len(before)
+    def _scan_directory(self, directory: str, *, deep: bool) -> Iterator[str]:
+        self._watch(directory)
+        before, after = self._directories.get(directory, {}), self._read_directory(directory)
+        self._directories[directory] = after
+        self._entry_count += len(after) - len(before)
         if self._entry_count > MAX_WATCHED_FILES:
             raise TooManyFiles
-        for name in before.keys() | now.keys():
-            path, old, new = f"{folder}/{name}", before.get(name), now.get(name)
+        for name in before.keys() | after.keys():
+            path, old, new = f"{directory}/{name}", before.get(name), after.get(name)
             if old != new and self._should_report(path, new or old):
                 yield path
             if _is_directory(new):
@@ -84,35 +86,35 @@ class FileTree:
             elif _is_directory(old):
                 yield from self._drop_directory(path)
 
-    def _read_directory(self, folder: str) -> dict[str, FileSignature]:
+    def _read_directory(self, directory: str) -> dict[str, FileSignature]:
         """List a directory's entries. A deleted or unreadable directory has none."""
-        known, found = self._directories.get(folder, {}), dict[str, FileSignature]()
-        with suppress(OSError), os.scandir(folder) as entries:
+        previous, signatures = self._directories.get(directory, {}), dict[str, FileSignature]()
+        with suppress(OSError), os.scandir(directory) as entries:
             for entry in entries:
-                is_folder = entry.is_dir(follow_symlinks=False)
-                before = known.get(entry.name)
-                same = before is not None and _is_directory(before) == is_folder
-                if same or self._filter.should_scan(entry.path, folder=is_folder):
+                is_dir = entry.is_dir(follow_symlinks=False)
+                before = previous.get(entry.name)
+                tracked = before is not None and _is_directory(before) == is_dir
+                if tracked or self._filter.should_scan(entry.path, folder=is_dir):
                     with suppress(FileNotFoundError):
-                        found[entry.name] = _stat_signature(entry.stat(follow_symlinks=False))
-        return found
+                        signatures[entry.name] = _stat_signature(entry.stat(follow_symlinks=False))
+        return signatures
 
-    def _drop_directory(self, folder: str) -> Iterator[str]:
+    def _drop_directory(self, directory: str) -> Iterator[str]:
         """Forget a directory that was deleted or replaced, and yield its former contents."""
-        for name, mark in (before := self._directories.pop(folder, {})).items():
-            path = f"{folder}/{name}"
-            if self._should_report(path, mark):
+        for name, signature in (before := self._directories.pop(directory, {})).items():
+            path = f"{directory}/{name}"
+            if self._should_report(path, signature):
                 yield path
-            if _is_directory(mark):
+            if _is_directory(signature):
                 yield from self._drop_directory(path)
         self._entry_count -= len(before)
 
-    def _should_report(self, path: str, mark: FileSignature | None) -> bool:
+    def _should_report(self, path: str, signature: FileSignature | None) -> bool:
         """Return whether a change to a tracked path is reported.
 
         A directory may be tracked only for its contents, whereas tracked files have already passed the exclusions.
         """
-        return self._filter.is_watched(path) if _is_directory(mark) else self._filter.is_included(path)
+        return self._filter.is_watched(path) if _is_directory(signature) else self._filter.is_included(path)
 
 
 def _path_signature(path: str) -> FileSignature | None:
@@ -122,11 +124,11 @@ def _path_signature(path: str) -> FileSignature | None:
         return None
 
 
-def _stat_signature(found: os.stat_result) -> FileSignature:
-    if stat.S_ISDIR(found.st_mode):
-        return found.st_mode, found.st_ino, 0, 0
-    return found.st_mode, found.st_ino, found.st_size, found.st_mtime_ns
+def _stat_signature(status: os.stat_result) -> FileSignature:
+    if stat.S_ISDIR(status.st_mode):
+        return status.st_mode, status.st_ino, 0, 0
+    return status.st_mode, status.st_ino, status.st_size, status.st_mtime_ns
 
 
-def _is_directory(mark: FileSignature | None) -> bool:
-    return mark is not None and stat.S_ISDIR(mark[0])
+def _is_directory(signature: FileSignature | None) -> bool:
+    return signature is not None and stat.S_ISDIR(signature[0])

@@ -25,7 +25,7 @@ _LIMIT_WARNING = (
 
 
 class DirectoryWatcher:
-    """Watches directories for changes, and must be closed. `say` receives a warning if inotify's limits force it to poll."""
+    """Watches directories for changes, and must be closed. `warn` receives a warning if inotify's limits force it to poll."""
 
     def __init__(self, say: Callable[[str], None]) -> None:
         self.scan_duration = 0.0  # seconds that the last full scan took
@@ -42,12 +42,12 @@ class DirectoryWatcher:
             os.close(self._descriptor)
         self._descriptor = -1
 
-    def watch(self, folder: str) -> None:
+    def watch(self, directory: str) -> None:
         """Add a watch for a directory. A directory that no longer exists is ignored."""
         if self._descriptor < 0:
             return
         try:
-            self._watched_directories[inotify.add_watch(self._descriptor, folder, _EVENTS)] = folder
+            self._watched_directories[inotify.add_watch(self._descriptor, directory, _EVENTS)] = directory
         except OSError as error:
             if error.errno in _LIMIT_ERRNOS:
                 self._fall_back_to_polling(error)
@@ -67,13 +67,13 @@ class DirectoryWatcher:
         return self._read_events()
 
     def _read_events(self) -> set[str] | None:
-        found = set()
+        changed = set()
         with suppress(BlockingIOError):
             for _ in range(_MAX_READS):
-                for number, mask in inotify.read_events(self._descriptor):
-                    if number == inotify.OVERFLOW_WATCH:
+                for watch_id, mask in inotify.read_events(self._descriptor):
+                    if watch_id == inotify.OVERFLOW_WATCH:
                         return None
-                    found.add(self._watched_directories.get(number, ""))
+                    changed.add(self._watched_directories.get(watch_id, ""))
                     if mask & inotify.IGNORED:
-                        self._watched_directories.pop(number, None)
-        return found
+                        self._watched_directories.pop(watch_id, None)
+        return changed

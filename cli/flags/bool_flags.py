@@ -18,20 +18,20 @@ def extract_bool_flags(
     """Split `args` into the arguments for click and the boolean flags given with a value, keyed by parameter name."""
     options = {name: p for p in params if isinstance(p, click.Option) for name in (*p.opts, *p.secondary_opts)}
     rest: list[str] = []
-    given: dict[str, bool] = {}
+    flags: dict[str, bool] = {}
     remaining = list(args)
     while remaining:
         arg = remaining.pop(0)
         option = options.get(arg.partition("=")[0])
         if arg == "--" or not (arg.startswith("-") or interspersed):
-            return [*rest, arg, *remaining], given
+            return [*rest, arg, *remaining], flags
         if option is not None and option.is_flag and "=" in arg:
-            given[option.name or ""] = _parse_bool_value(arg, option)
+            flags[option.name or ""] = _parse_bool_value(arg, option)
             continue
         rest.append(arg)
         if remaining and _consumes_next_arg(arg, option, options):
             rest.append(remaining.pop(0))
-    return rest, given
+    return rest, flags
 
 
 def _parse_bool_value(arg: str, option: click.Option) -> bool:
@@ -47,7 +47,7 @@ def _consumes_next_arg(arg: str, option: click.Option | None, options: dict[str,
     if arg.startswith("--") or option is not None:
         return option is not None and "=" not in arg and not option.is_flag and not option.count
     for position, letter in enumerate(arg[1:], 2):
-        found = options.get("-" + letter)
-        if found is None or not found.is_flag:
-            return found is not None and position == len(arg)
+        short = options.get("-" + letter)
+        if short is None or not short.is_flag:
+            return short is not None and position == len(arg)
     return False

@@ -23,66 +23,66 @@ class FallbackToClick(Exception):
 
 def parse_command(command: Command, args: list[str], session: Session | None, path: str) -> Context:
     """Parse a command's arguments into a context. Raises FallbackToClick."""
-    given, rest = split_options(command, args)
-    _assign_arguments(command, given, rest)
+    values, rest = split_options(command, args)
+    _assign_arguments(command, values, rest)
     context = Context(command, {}, session, path)
-    fill_params(command, given, context)
+    fill_params(command, values, context)
     return context
 
 
 def split_options(command: Command, args: list[str]) -> tuple[dict[Parameter, list[Any]], list[str]]:
     """Return (the raw values of each option, in order; the positional arguments). Raises FallbackToClick."""
     options = {name: parameter for parameter in command.parameters for name in parameter.names}
-    given: dict[Parameter, list[Any]] = {}
+    values: dict[Parameter, list[Any]] = {}
     rest: list[str] = []
-    left = list(reversed(args))
-    while left:
-        arg = left.pop()
+    remaining = list(reversed(args))
+    while remaining:
+        arg = remaining.pop()
         if arg == "--":
-            return given, [*rest, *reversed(left)]
+            return values, [*rest, *reversed(remaining)]
         if arg.startswith("-") and arg != "-":
-            for parameter, value in _parse_option(arg, left, options):
-                given.setdefault(parameter, []).append(value)
+            for parameter, value in _parse_option(arg, remaining, options):
+                values.setdefault(parameter, []).append(value)
         elif command.interspersed:
             rest.append(arg)
         else:
-            return given, [arg, *reversed(left)]
-    return given, rest
+            return values, [arg, *reversed(remaining)]
+    return values, rest
 
 
-def _parse_option(arg: str, left: list[str], options: dict[str, Parameter]) -> list[tuple[Parameter, Any]]:
+def _parse_option(arg: str, remaining: list[str], options: dict[str, Parameter]) -> list[tuple[Parameter, Any]]:
     """Parse one of --name VALUE, --name=VALUE, --flag[=false], -n VALUE, -nVALUE and -abc."""
     name, equals, text = arg.partition("=")
-    found = options.get(name)
-    if found is not None and found.is_flag:
+    option = options.get(name)
+    if option is not None and option.is_flag:
         if equals and text.lower() not in BOOLEAN_VALUES:
             raise FallbackToClick
-        return [(found, BOOLEAN_VALUES[text.lower()] if equals else True)]
+        return [(option, BOOLEAN_VALUES[text.lower()] if equals else True)]
     if arg.startswith("--"):
-        if found is None or not (equals or left):
+        if option is None or not (equals or remaining):
             raise FallbackToClick
-        return [(found, text if equals else left.pop())]
+        return [(option, text if equals else remaining.pop())]
     switches: list[tuple[Parameter, Any]] = []
     for position, letter in enumerate(arg[1:], 2):
-        found = options.get(f"-{letter}")
-        if found is None:
+        option = options.get(f"-{letter}")
+        if option is None:
             raise FallbackToClick
-        if not found.is_flag:
-            if position == len(arg) and not left:
+        if not option.is_flag:
+            if position == len(arg) and not remaining:
                 raise FallbackToClick
-            return [*switches, (found, arg[position:] or left.pop())]
-        switches.append((found, True))
+            return [*switches, (option, arg[position:] or remaining.pop())]
+        switches.append((option, True))
     return switches
 
 
-def _assign_arguments(command: Command, given: dict[Parameter, list[Any]], rest: list[str]) -> None:
+def _assign_arguments(command: Command, values: dict[Parameter, list[Any]], rest: list[str]) -> None:
     """Assign the positional arguments to their parameters, one of which may be variadic."""
     arguments = [parameter for parameter in command.parameters if not parameter.names]
-    for number, parameter in enumerate(arguments):
-        behind = len(arguments) - number - 1
-        count = max(len(rest) - behind, 0) if parameter.is_multiple else min(len(rest), 1)
+    for index, parameter in enumerate(arguments):
+        following = len(arguments) - index - 1
+        count = max(len(rest) - following, 0) if parameter.is_multiple else min(len(rest), 1)
         if count:
-            given[parameter] = rest[:count]
+            values[parameter] = rest[:count]
             del rest[:count]
         elif parameter.required:
             raise FallbackToClick
@@ -90,12 +90,12 @@ def _assign_arguments(command: Command, given: dict[Parameter, list[Any]], rest:
         raise FallbackToClick
 
 
-def fill_params(command: Command, given: dict[Parameter, list[Any]], context: Context) -> None:
+def fill_params(command: Command, values: dict[Parameter, list[Any]], context: Context) -> None:
     """Set the context's params: first the defaults, then the given values in order. Raises FallbackToClick."""
-    for parameter in (*(p for p in command.parameters if p not in given), *given):
-        if parameter.required and parameter not in given:
+    for parameter in (*(p for p in command.parameters if p not in values), *values):
+        if parameter.required and parameter not in values:
             raise FallbackToClick
-        value = _convert_value(parameter, given[parameter]) if parameter in given else _default_value(parameter)
+        value = _convert_value(parameter, values[parameter]) if parameter in values else _default_value(parameter)
         if callback := parameter.attrs.get("callback"):
             try:
                 value = callback(context, parameter, value)
@@ -117,7 +117,7 @@ def _convert_value(parameter: Parameter, texts: list[Any]) -> Any:
     kind = parameter.attrs.get("type", type(parameter.default) if isinstance(parameter.default, int) else str)
     read = kind if isinstance(kind, type) else kind.read
     try:
-        found = [read(text) for text in texts]
+        values = [read(text) for text in texts]
     except ValueError:
         raise FallbackToClick from None
-    return tuple(found) if parameter.is_multiple else found[-1]
+    return tuple(values) if parameter.is_multiple else values[-1]

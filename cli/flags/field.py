@@ -50,17 +50,17 @@ def build_request_body(ctx: Context) -> Body:
     return result
 
 
-def set_path(into: Body, path: str, value: Any) -> None:
+def set_path(body: Body, path: str, value: Any) -> None:
     """Set the value at a dotted path, creating missing parents. A dict is merged into an existing dict."""
     *parents, last = path.split(".")
     for name in parents:
-        if into.get(name) is None:
-            into[name] = {}
-        into = into[name]
-    if isinstance(value, dict) and isinstance(into.get(last), dict):
-        into[last].update(value)
+        if body.get(name) is None:
+            body[name] = {}
+        body = body[name]
+    if isinstance(value, dict) and isinstance(body.get(last), dict):
+        body[last].update(value)
     else:
-        into[last] = value
+        body[last] = value
 
 
 def pairs_to_dict(values: Iterable[tuple[str, Any]]) -> dict[str, Any]:

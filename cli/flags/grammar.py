@@ -45,9 +45,9 @@ class Parameter:
     ) -> None:
         self.declarations, self.attrs, self.to, self.shape = words, attrs, to, shape
         self.names = [word for word in words if word.startswith("-")]
-        chosen = [word for word in words if not word.startswith("-")]
+        explicit = [word for word in words if not word.startswith("-")]
         first = next((name for name in self.names if name.startswith("--")), self.names[0] if self.names else "")
-        self.name = chosen[0] if chosen else first.lstrip("-").replace("-", "_").lower()
+        self.name = explicit[0] if explicit else first.lstrip("-").replace("-", "_").lower()
         self.is_flag = bool(attrs.get("is_flag"))
         self.is_multiple = bool(attrs.get("multiple")) or attrs.get("nargs") == -1
         self.required = bool(attrs.get("required", not self.names and not self.is_multiple and "default" not in attrs))
@@ -115,8 +115,8 @@ class Command:
         global _context
         _context = context
         first = self.function.__dict__.get("first")
-        found = () if first is None else (context if first == "context" else context.session,)
-        self.function(*found, **context.params)
+        args = () if first is None else (context if first == "context" else context.session,)
+        self.function(*args, **context.params)
 
 
 _context: Context | None = None

@@ -14,8 +14,8 @@ if TYPE_CHECKING:
 _FORMAT_HELP = "Print by a Go template: 'json', 'table {{.A}}\\t{{.B}}' or '{{.A}}' (see docs/command-line.md)"
 
 
-def _set_json_format(ctx: grammar.Context, _: grammar.Parameter, asked: bool) -> None:
-    if asked:
+def _set_json_format(ctx: grammar.Context, _: grammar.Parameter, enabled: bool) -> None:
+    if enabled:
         ctx.params["form"] = "json"
 
 

@@ -28,15 +28,15 @@ _MAX_SUGGESTIONS = 3
 def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: Sequence[str]) -> str:
     """Return the error message for args[0], which is not a command in `table`."""
     name = _COMMAND_ALIASES.get(args[0], args[0])
-    if table is ROOT and name in _PROGRAM_NAMES and args[1:] and (found := _matching_commands(args[1])):
-        return f"there is no `{path} {name}`: write `{found[0]}`"
-    found = _ALTERNATIVE_COMMANDS.get(f"{path} {name}") or ([f"{path} {name}"] if name in table else [])
+    if table is ROOT and name in _PROGRAM_NAMES and args[1:] and (matches := _matching_commands(args[1])):
+        return f"there is no `{path} {name}`: write `{matches[0]}`"
+    matches = _ALTERNATIVE_COMMANDS.get(f"{path} {name}") or ([f"{path} {name}"] if name in table else [])
     if table is ROOT:
-        found = found or _matching_commands(name)
-    if 0 < len(found) <= _MAX_SUGGESTIONS:
-        return f"unknown command: {path} {args[0]}: write {' or '.join(f'`{one}`' for one in found)}"
-    near = closest_match(name, table)
-    return f"unknown command: {path} {name}" + (f". Did you mean {near!r}?" if near else "")
+        matches = matches or _matching_commands(name)
+    if 0 < len(matches) <= _MAX_SUGGESTIONS:
+        return f"unknown command: {path} {args[0]}: write {' or '.join(f'`{match}`' for match in matches)}"
+    closest = closest_match(name, table)
+    return f"unknown command: {path} {name}" + (f". Did you mean {closest!r}?" if closest else "")
 
 
 def _matching_commands(name: str) -> list[str]:
@@ -50,22 +50,22 @@ def _matching_commands(name: str) -> list[str]:
     return [f"shoal {group} {name}" for group, table in groups.items() if name in table and table[name].section]
 
 
-def closest_option(name: str, known: Collection[str]) -> str:
+def closest_option(name: str, options: Collection[str]) -> str:
     """Return the known option that is closest to `name`, or "" if none is close."""
     if not name.startswith("--"):
         return ""
-    also = {word: other for word, other in _OPTION_SYNONYMS.items() if other in known}
-    near = closest_match(name, [*also, *(one for one in known if one.startswith("--"))])
-    return also.get(near, near)
+    synonyms = {word: other for word, other in _OPTION_SYNONYMS.items() if other in options}
+    closest = closest_match(name, [*synonyms, *(option for option in options if option.startswith("--"))])
+    return synonyms.get(closest, closest)
 
 
-def extra_arguments_message(path: str, declared: Command, words: Sequence[str]) -> str:
+def extra_arguments_message(path: str, declared: Command, args: Sequence[str]) -> str:
     """Return the error message for more arguments than the command accepts."""
     if any(not parameter.names for parameter in declared.parameters):
-        return f"too many arguments: {' '.join(words)}. Write `{path} {declared.usage}`"
+        return f"too many arguments: {' '.join(args)}. Write `{path} {declared.usage}`"
     filtered = any("--filter" in parameter.names for parameter in declared.parameters)
     return f"`{path}` takes no arguments: " + (
-        f"write --filter name={words[0]}" if filtered else f"leave out {words[0]!r}"
+        f"write --filter name={args[0]}" if filtered else f"leave out {args[0]!r}"
     )
 
 

@@ -21,10 +21,10 @@ CLUSTER_PATH = "/shoal/v1/cluster"
 def stop_in_order(client: Client, services: Iterable[Service], timeout: int | None) -> None:
     """Stop services one at a time, dependents first. If `timeout` is given, kill tasks that still run after that many seconds."""
     for service in reversed(sort_by_dependencies(services)):
-        tasks, begun = running_tasks(client, service), time.monotonic()
+        tasks, started_at = running_tasks(client, service), time.monotonic()
         client.post(CLUSTER_PATH + object_path("services", service["ID"], "stop"))
         while not fetch_service_health(client, id=[service["ID"]])[0][1].is_healthy:
-            if timeout is not None and 0 <= timeout < time.monotonic() - begun:
+            if timeout is not None and 0 <= timeout < time.monotonic() - started_at:
                 kill_tasks(client, tasks, "KILL")
                 timeout = None
             time.sleep(POLL_INTERVAL)
@@ -37,11 +37,11 @@ def start_and_wait(client: Client, services: Iterable[Service]) -> None:
         client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
     for service in services:
         while True:
-            now = fetch_service_health(client, id=[service["ID"]])[0][1]
-            if now.is_healthy:
+            health = fetch_service_health(client, id=[service["ID"]])[0][1]
+            if health.is_healthy:
                 break
-            if now.state != "changing":
-                raise CliError(f"service {service['Spec']['Name']} is started, but does not run: {now.why}")
+            if health.state != "changing":
+                raise CliError(f"service {service['Spec']['Name']} is started, but does not run: {health.why}")
             time.sleep(POLL_INTERVAL)
 
 
@@ -61,17 +61,19 @@ def restart_in_order(client: Client, services: Iterable[Service], timeout: int |
 
 def _with_restart_dependents(client: Client, services: Iterable[Service]) -> list[Service]:
     """Add the services of the same stacks that depend on one of `services` with `restart: true`."""
-    found = {service["Spec"]["Name"]: service for service in services}
-    for stack in {service_stack_name(service) for service in found.values()} - {""}:
+    by_name = {service["Spec"]["Name"]: service for service in services}
+    for stack in {service_stack_name(service) for service in by_name.values()} - {""}:
         others = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
         for _ in others:  # repeat to include transitive dependents
-            found |= {other["Spec"]["Name"]: other for other in others if _is_restart_dependent(other, stack, found)}
-    return [*found.values()]
+            by_name |= {
+                other["Spec"]["Name"]: other for other in others if _is_restart_dependent(other, stack, by_name)
+            }
+    return [*by_name.values()]
 
 
 def _is_restart_dependent(service: Service, stack: str, restarted: Container[str]) -> bool:
-    wishes = service["Spec"].get("DependsOn") or ()
-    return any(wish.get("Restart") and f"{stack}_{wish['Service']}" in restarted for wish in wishes)
+    dependencies = service["Spec"].get("DependsOn") or ()
+    return any(dep.get("Restart") and f"{stack}_{dep['Service']}" in restarted for dep in dependencies)
 
 
 def wait_task_exit_codes(client: Client, services: Iterable[Service]) -> Iterator[int]:
@@ -95,21 +97,21 @@ def kill_tasks(client: Client, tasks: Iterable[dict[str, object]], signal: str |
 def sort_by_dependencies(services: Iterable[Service]) -> list[Service]:
     """Sort services so that dependencies come first."""
     by_name = {service["Spec"]["Name"]: service for service in services}
-    found: dict[str, Service] = {}
-    seen: set[str] = set()
+    ordered: dict[str, Service] = {}
+    visited: set[str] = set()
 
     def visit(name: str) -> None:
-        if name not in by_name or name in seen:
+        if name not in by_name or name in visited:
             return
-        seen.add(name)
+        visited.add(name)
         service = by_name[name]
         for dependency in service["Spec"].get("DependsOn") or ():
             visit(f"{service_stack_name(service)}_{dependency['Service']}")
-        found[name] = service
+        ordered[name] = service
 
     for name in sorted(by_name):
         visit(name)
-    return [*found.values()]
+    return [*ordered.values()]
 
 
 def _wait_until_healthy(client: Client, service: Service, container: str) -> None:

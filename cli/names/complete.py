@@ -14,18 +14,18 @@ from cli.session import Session
 _LIST_PATHS = {"NODE": "/nodes", "SECRET": "/secrets", "CONFIG": "/configs", "SERVICE": "/services"}
 
 
-def complete_names(session: Session, metavar: str, begin: str) -> list[str]:
-    """Return the names that start with `begin`, or [] if the daemon is unreachable.
+def complete_names(session: Session, metavar: str, prefix: str) -> list[str]:
+    """Return the names that start with `prefix`, or [] if the daemon is unreachable.
 
     `metavar` lists the accepted kinds as the help shows them, such as "CONTAINER|SERVICE".
     """
-    found: set[str] = set()
+    names: set[str] = set()
     for kind in metavar.partition(" ")[0].split("|"):
         try:
-            found.update(_list_names(session.client, kind))
+            names.update(_list_names(session.client, kind))
         except CliError:  # no daemon, no cluster or no permission
             continue
-    return sorted(name for name in found if name.startswith(begin))
+    return sorted(name for name in names if name.startswith(prefix))
 
 
 def _list_names(client: Client, kind: str) -> Iterator[str]:
@@ -41,10 +41,10 @@ def _list_names(client: Client, kind: str) -> Iterator[str]:
     elif kind == "IMAGE":
         yield from (tag for image in client.get("/images/json") for tag in image.get("RepoTags") or ())
     elif kind in _LIST_PATHS:
-        found = client.get(_LIST_PATHS[kind])
-        known = Counter(map(_object_name, found))  # nodes may share a hostname
-        yield from (name if known[name] == 1 else one["ID"] for one in found if (name := _object_name(one)))
+        objects = client.get(_LIST_PATHS[kind])
+        counts = Counter(map(_object_name, objects))  # nodes may share a hostname
+        yield from (name if counts[name] == 1 else obj["ID"] for obj in objects if (name := _object_name(obj)))
 
 
-def _object_name(found: dict[str, Any]) -> str:
-    return str(found["Spec"].get("Name") or (found.get("Description") or {}).get("Hostname") or "")
+def _object_name(obj: dict[str, Any]) -> str:
+    return str(obj["Spec"].get("Name") or (obj.get("Description") or {}).get("Hostname") or "")

@@ -21,24 +21,25 @@ SHORT_ID_LENGTH = 12  # characters
 _HEX_DIGITS = frozenset("0123456789abcdef")
 
 
-def resolve_name(client: Client, name: str, container: Callable[[str], T], others: Callable[[ServiceMatch], T]) -> T:
-    """Return `container(name)` or, if no such container exists, `others` applied to the matching service or stack.
-
+def resolve_name(
+    client: Client, name: str, on_container: Callable[[str], T], on_services: Callable[[ServiceMatch], T]
+) -> T:
+    """Return `on_container(name)` or, if no such container exists, `on_services` applied to the matching service or stack.
     Raises ApiError or CliError.
     """
     try:
         _reject_id_prefix_match(client, name)
-        return container(name)
+        return on_container(name)
     except ApiError as error:
         from cli.names.services import resolve_service_or_stack
 
-        found = resolve_service_or_stack(client, name, error)
-    return others(found)
+        match = resolve_service_or_stack(client, name, error)
+    return on_services(match)
 
 
 def apply_to_container(client: Client, name: str, action: Callable[[str], T]) -> T:
     """Apply `action` to the named container, or to one running task of the named service. Raises ApiError or CliError."""
-    return resolve_name(client, name, action, lambda found: action(_pick_task_container(client, found)))
+    return resolve_name(client, name, action, lambda match: action(_pick_task_container(client, match)))
 
 
 def _reject_id_prefix_match(client: Client, name: str) -> None:
@@ -49,19 +50,21 @@ def _reject_id_prefix_match(client: Client, name: str) -> None:
 
     missing = ApiError(404, f"No such container: {name}")
     try:
-        found = client.get(object_path("containers", name, "json"))["Name"] != f"/{name}" and find_service_or_stack(
+        match = client.get(object_path("containers", name, "json"))["Name"] != f"/{name}" and find_service_or_stack(
             client, name, missing
         )
     except ApiError:
         return
-    if found:
+    if match:
         raise missing
 
 
 def resolve_container_id(client: Client, name: str) -> str:
     """Resolve a name to one container ID in advance, for operations that cannot be attempted twice."""
-    found: str = apply_to_container(client, name, lambda n: client.get(object_path("containers", n, "json"))["Id"])
-    return found
+    container_id: str = apply_to_container(
+        client, name, lambda n: client.get(object_path("containers", n, "json"))["Id"]
+    )
+    return container_id
 
 
 def resolve_container_ids(client: Client, name: str) -> list[str]:
@@ -70,8 +73,8 @@ def resolve_container_ids(client: Client, name: str) -> list[str]:
     def container_ids(name: str) -> list[str]:
         return [client.get(object_path("containers", name, "json"))["Id"]]
 
-    def task_container_ids(found: ServiceMatch) -> list[str]:
-        return [task_container_id(task) for service in found.services for task in running_tasks(client, service)]
+    def task_container_ids(match: ServiceMatch) -> list[str]:
+        return [task_container_id(task) for service in match.services for task in running_tasks(client, service)]
 
     return resolve_name(client, name, container_ids, task_container_ids)
 
@@ -89,20 +92,20 @@ def resolve_services(client: Client, name: str) -> list[Service]:
 def running_tasks(client: Client, service: Service) -> list[dict[str, Any]]:
     """Return a service's running tasks, sorted by slot."""
     tasks = client.get("/tasks", filters={"service": [service["ID"]], "desired-state": ["running"]})
-    up = [task for task in tasks if task["Status"]["State"] == "running"]
-    return sorted(up, key=lambda task: (task.get("Slot") or 0, task["ID"]))
+    running = [task for task in tasks if task["Status"]["State"] == "running"]
+    return sorted(running, key=lambda task: (task.get("Slot") or 0, task["ID"]))
 
 
 def task_container_id(task: dict[str, Any]) -> str:
     return str(task["Status"]["ContainerStatus"]["ContainerID"])
 
 
-def _pick_task_container(client: Client, found: ServiceMatch) -> str:
-    service = found.single_service
-    full, tasks = service["Spec"]["Name"], running_tasks(client, service)
+def _pick_task_container(client: Client, match: ServiceMatch) -> str:
+    service = match.single_service
+    name, tasks = service["Spec"]["Name"], running_tasks(client, service)
     if not tasks:
-        raise CliError(f"no task of service {full} runs: `shoal service ps {full}` says why")
+        raise CliError(f"no task of service {name} runs: `shoal service ps {name}` says why")
     if len(tasks) > 1:
         slot = tasks[0].get("Slot") or tasks[0].get("NodeID")
-        print(f"service {full} has {len(tasks)} tasks: this is {full}.{slot}", file=sys.stderr, flush=True)
+        print(f"service {name} has {len(tasks)} tasks: this is {name}.{slot}", file=sys.stderr, flush=True)
     return task_container_id(tasks[0])

@@ -39,36 +39,36 @@ def is_no_such_container(error: ApiError) -> bool:
     return error.status == 404 and re.search(r"No such container: \S*$", error.reason) is not None
 
 
-def resolve_service_or_stack(client: Client, name: str, refusal: ApiError) -> ServiceMatch:
-    """Resolve a name to a service or stack after the container lookup failed with `refusal`.
+def resolve_service_or_stack(client: Client, name: str, error: ApiError) -> ServiceMatch:
+    """Resolve a name to a service or stack after the container lookup failed with `error`.
 
-    If nothing matches, raises `refusal` with suggestions added. Raises CliError if the name is ambiguous.
+    If nothing matches, raises `error` with suggestions added. Raises CliError if the name is ambiguous.
     """
-    if not is_no_such_container(refusal):
-        raise refusal
+    if not is_no_such_container(error):
+        raise error
     return (
-        find_service_or_stack(client, name, refusal)
+        find_service_or_stack(client, name, error)
         or _match_service_id(client, name)
-        or _raise_not_found(client, name, refusal)
+        or _raise_not_found(client, name, error)
     )
 
 
-def find_service_or_stack(client: Client, name: str, refusal: ApiError) -> ServiceMatch | None:
-    """Find a service or stack by name. Raises CliError if the name is ambiguous, and `refusal` if services cannot be listed."""
+def find_service_or_stack(client: Client, name: str, error: ApiError) -> ServiceMatch | None:
+    """Find a service or stack by name. Raises CliError if the name is ambiguous, and `error` if services cannot be listed."""
     scoped = f"{project}_{name}" if (project := _local_project_name()) else name
     try:
-        found = {
+        by_name = {
             service["Spec"]["Name"]: service for service in client.get("/services", filters={"name": [name, scoped]})
         }
     except ApiError:
-        raise refusal from None  # not in a cluster, or no permission to list services
-    full = ServiceMatch([found[name]]) if name in found else _match_stack(found.values(), name)
-    if scoped == name or scoped not in found:
-        return full
-    if full:
-        other = f"stack {name}" if full.stack else f"service {name} ({full.services[0]['ID'][:12]})"
+        raise error from None  # not in a cluster, or no permission to list services
+    exact = ServiceMatch([by_name[name]]) if name in by_name else _match_stack(by_name.values(), name)
+    if scoped == name or scoped not in by_name:
+        return exact
+    if exact:
+        other = f"stack {name}" if exact.stack else f"service {name} ({exact.services[0]['ID'][:12]})"
         raise CliError(f"{name} is ambiguous: service {scoped}, of the compose file here, or {other}")
-    return ServiceMatch([found[scoped]])
+    return ServiceMatch([by_name[scoped]])
 
 
 def service_stack_name(service: Service) -> str:
@@ -90,8 +90,8 @@ def short_container_name(name: str) -> str:
 
 def _match_stack(services: Any, name: str) -> ServiceMatch | None:
     """Match a stack among services listed by name prefix. This works because their names start with the stack's."""
-    found = [service for service in services if service_stack_name(service) == name]
-    return ServiceMatch(sorted(found, key=compose_service_name), name) if found else None
+    members = [service for service in services if service_stack_name(service) == name]
+    return ServiceMatch(sorted(members, key=compose_service_name), name) if members else None
 
 
 def _match_service_id(client: Client, name: str) -> ServiceMatch | None:
@@ -111,10 +111,10 @@ def _local_project_name() -> str:
         return ""
 
 
-def _raise_not_found(client: Client, name: str, refusal: ApiError) -> ServiceMatch:
-    is_here = f". The compose file here has it: `shoal up {name}` starts it"
-    hint = is_here if _is_in_compose_file(name) else _suggest_similar_names(client, name)
-    raise ApiError(refusal.status, refusal.reason + hint, refusal.exit_code) from None
+def _raise_not_found(client: Client, name: str, error: ApiError) -> ServiceMatch:
+    up_hint = f". The compose file here has it: `shoal up {name}` starts it"
+    hint = up_hint if _is_in_compose_file(name) else _suggest_similar_names(client, name)
+    raise ApiError(error.status, error.reason + hint, error.exit_code) from None
 
 
 def _is_in_compose_file(name: str) -> bool:
@@ -130,13 +130,13 @@ def _suggest_similar_names(client: Client, name: str) -> str:
     import difflib
 
     services = client.get("/services")
-    known = {service["Spec"]["Name"] for service in services} | {
+    names = {service["Spec"]["Name"] for service in services} | {
         service_stack_name(service) for service in services
     } - {""}
-    known |= {
-        short_container_name(one) for c in client.get("/containers/json", all=True) for one in c.get("Names") or ()
+    names |= {
+        short_container_name(other) for c in client.get("/containers/json", all=True) for other in c.get("Names") or ()
     }
-    alike = [one for one in sorted(known) if one.startswith(name) or one.endswith(f"_{name}")]
-    for one in (name, f"{_local_project_name()}_{name}"):
-        alike = alike or difflib.get_close_matches(one, known, n=1, cutoff=SIMILARITY_CUTOFF)
-    return f". Did you mean {' or '.join(alike[:MAX_SUGGESTIONS])}?" if alike else ""
+    similar = [other for other in sorted(names) if other.startswith(name) or other.endswith(f"_{name}")]
+    for other in (name, f"{_local_project_name()}_{name}"):
+        similar = similar or difflib.get_close_matches(other, names, n=1, cutoff=SIMILARITY_CUTOFF)
+    return f". Did you mean {' or '.join(similar[:MAX_SUGGESTIONS])}?" if similar else ""

@@ -53,6 +53,6 @@ def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
         set_path(body, "HostConfig.Devices", devices)
     if requests := [device for device in params["device"] if device not in devices]:
         set_path(body, "HostConfig.DeviceRequests", [*body.get("HostConfig", {}).get("DeviceRequests", []), *requests])
-    found = parse_security_options(params["security_opt"])
-    if found:
-        set_path(body, "HostConfig", {**body.get("HostConfig", {}), **found})
+    security = parse_security_options(params["security_opt"])
+    if security:
+        set_path(body, "HostConfig", {**body.get("HostConfig", {}), **security})

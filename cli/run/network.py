@@ -49,11 +49,11 @@ options = option_group(
 def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
     _fill_ports(params, body)
     attachments = list(params["network"])
-    own = _first_network_settings(params)
-    if own:
+    overrides = _first_network_settings(params)
+    if overrides:
         name, settings = attachments.pop(0) if attachments else ("default", {})
-        _check_duplicate_settings(name, settings, own)
-        attachments.insert(0, (name, {**settings, **own}))
+        _check_duplicate_settings(name, settings, overrides)
+        attachments.insert(0, (name, {**settings, **overrides}))
     if attachments:
         set_path(body, "HostConfig.NetworkMode", attachments[0][0])
     endpoints = {name: settings for name, settings in attachments if settings or len(attachments) > 1}
@@ -85,7 +85,7 @@ def _first_network_settings(params: dict[str, Any]) -> dict[str, Any]:
     return settings
 
 
-def _check_duplicate_settings(name: str, settings: dict[str, Any], own: dict[str, Any]) -> None:
-    twice = sorted(settings.keys() & own.keys())
-    if twice:
-        raise ValueError(f"conflicting options: {', '.join(twice)} of network {name} are given twice")
+def _check_duplicate_settings(name: str, settings: dict[str, Any], overrides: dict[str, Any]) -> None:
+    duplicates = sorted(settings.keys() & overrides.keys())
+    if duplicates:
+        raise ValueError(f"conflicting options: {', '.join(duplicates)} of network {name} are given twice")

@@ -46,9 +46,9 @@ def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
     variables = collect_environment(params["env_file"], params["env"], os.environ)
     if variables:
         body["Env"] = variables
-    found = collect_labels(params["label_file"], params["label"])
-    if found:
-        body["Labels"] = found
+    labels = collect_labels(params["label_file"], params["label"])
+    if labels:
+        body["Labels"] = labels
     if params["entrypoint"] is not None:
         body["Entrypoint"] = [params["entrypoint"]]
     if params["words"]:
@@ -57,16 +57,16 @@ def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
 
 
 def _fill_streams(params: dict[str, Any], body: dict[str, Any]) -> None:
-    wanted = {name.lower() for name in params["attach"]}
-    if wanted - {"stdin", "stdout", "stderr"}:
-        raise ValueError(f"invalid streams to attach: {', '.join(sorted(wanted))}: known are stdin, stdout, stderr")
+    streams = {name.lower() for name in params["attach"]}
+    if streams - {"stdin", "stdout", "stderr"}:
+        raise ValueError(f"invalid streams to attach: {', '.join(sorted(streams))}: known are stdin, stdout, stderr")
     detached = params.get("detach", False)
-    if wanted and detached:
+    if streams and detached:
         raise ValueError("conflicting options: -d and --attach")
-    if not wanted and not detached:
-        wanted = {"stdout", "stderr"} | ({"stdin"} if params["interactive"] else set())
+    if not streams and not detached:
+        streams = {"stdout", "stderr"} | ({"stdin"} if params["interactive"] else set())
     for name in ("stdin", "stdout", "stderr"):
-        body[f"Attach{name.capitalize()}"] = name in wanted
+        body[f"Attach{name.capitalize()}"] = name in streams
     body.update(Tty=params["tty"], OpenStdin=params["interactive"])
-    if params["interactive"] and "stdin" in wanted:
+    if params["interactive"] and "stdin" in streams:
         set_path(body, "StdinOnce", True)

@@ -46,8 +46,8 @@ def create_body(ctx: grammar.Context) -> dict[str, Any]:
     result = build_request_body(ctx)
     result["Image"] = params["image"]
     with as_usage_error():
-        for concept in _OPTION_MODULES:
-            concept.fill(params, result)
+        for module in _OPTION_MODULES:
+            module.fill(params, result)
         if params["remove"]:
             set_path(result, "HostConfig.AutoRemove", True)
             _check_no_restart_policy(result)

@@ -57,30 +57,30 @@ class ContainerAttachment:
         """Attach, start the container and return its exit code, or 0 if the user detached. With `removed`, also wait for its removal."""
         with (
             self.connect() as connection,
-            self.register_wait("removed" if removed else "next-exit") as ended,
+            self.register_wait("removed" if removed else "next-exit") as wait,
             SignalForwarder(self._send_signal, proxy and not self._streams.tty),
         ):
             start_container_by_id(self._client, self._id)
-            return self._stream_until_exit(connection, ended)
+            return self._stream_until_exit(connection, wait)
 
     def attach_to_running(self, *, proxy: bool = True) -> int:
         """Attach to a running container and return its exit code, or 0 if the user detached."""
         with (
-            self.register_wait("not-running") as ended,
+            self.register_wait("not-running") as wait,
             self.connect() as connection,
             SignalForwarder(self._send_signal, proxy and not self._streams.tty),
         ):
-            return self._stream_until_exit(connection, ended)
+            return self._stream_until_exit(connection, wait)
 
     def register_wait(self, condition: str) -> Response:
         """Start a wait request, whose body arrives on exit. The wait is registered when this returns, so the exit cannot be missed."""
         return self._client.stream("POST", object_path("containers", self._id, "wait"), query={"condition": condition})
 
-    def _stream_until_exit(self, connection: Connection, ended: Response) -> int:
+    def _stream_until_exit(self, connection: Connection, wait: Response) -> int:
         detached = run_attached(connection, self._streams, self._resize)
         if detached and self._is_running():
             return 0
-        return read_exit_code(ended)
+        return read_exit_code(wait)
 
     def _is_running(self) -> bool:
         try:
@@ -103,13 +103,13 @@ def start_container_by_id(client: Client, container: str) -> None:
         raise ApiError(error.status, error.reason, _start_failure_exit_code(error.reason.lower())) from None
 
 
-def read_exit_code(ended: Response) -> int:
+def read_exit_code(response: Response) -> int:
     """Block until the response of a wait request arrives, and return its exit code."""
-    found = ended.json() or {}
-    problem = (found.get("Error") or {}).get("Message")
-    if problem:
-        raise ApiError(500, problem, EXIT_DAEMON)
-    return int(found.get("StatusCode", EXIT_DAEMON))
+    result = response.json() or {}
+    error = (result.get("Error") or {}).get("Message")
+    if error:
+        raise ApiError(500, error, EXIT_DAEMON)
+    return int(result.get("StatusCode", EXIT_DAEMON))
 
 
 def _start_failure_exit_code(reason: str) -> int:
@@ -134,18 +134,18 @@ class SignalForwarder:
         }
 
     def __enter__(self) -> None:
-        self._previous_handlers = [(number, _signal.signal(number, self._forward)) for number in self._signal_names]
+        self._previous_handlers = [(signum, _signal.signal(signum, self._forward)) for signum in self._signal_names]
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        for number, handler in self._previous_handlers:
-            _signal.signal(number, handler)
+        for signum, handler in self._previous_handlers:
+            _signal.signal(signum, handler)
 
-    def _forward(self, number: int, _: FrameType | None) -> None:
+    def _forward(self, signum: int, _: FrameType | None) -> None:
         try:
-            self._send(self._signal_names[number])
+            self._send(self._signal_names[signum])
         except (ApiError, ConnectError) as error:
             if getattr(error, "status", 0) not in (404, 409):
-                _signal.signal(number, _signal.SIG_DFL)
-                _signal.raise_signal(number)
+                _signal.signal(signum, _signal.SIG_DFL)
+                _signal.raise_signal(signum)

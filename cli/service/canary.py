@@ -17,45 +17,45 @@ _TABLE_HEADER = ("VERSION", "TASKS", "FAILED", "RESTARTED", "CPU %", "MEMORY")
 
 def format_canary_comparison(client: Client, service: dict[str, Any]) -> Iterator[str]:
     """Yield the lines of the comparison table, or nothing if the service has no canary."""
-    if not (trial := service.get("Trial")):
+    if not (canary := service.get("Trial")):
         return
     tasks = client.get("/tasks", filters={"service": [service["ID"]]})
-    present = client.get("/tasks", filters={"service": [service["ID"]], "_up-to-date": ["true"]})
+    current = client.get("/tasks", filters={"service": [service["ID"]], "_up-to-date": ["true"]})
     running = [task["ID"] for task in tasks if _is_running(task)]
-    used = fetch_cluster_usage(client, TASKS, running)[TASKS] if running else {}
+    usage = fetch_cluster_usage(client, TASKS, running)[TASKS] if running else {}
     yield "Canary:"
     yield from (
         f" {line}"
-        for line in render_table(comparison_rows(tasks, {task["ID"] for task in present}, used, trial["Since"]))
+        for line in render_table(comparison_rows(tasks, {task["ID"] for task in current}, usage, canary["Since"]))
     )
 
 
 def comparison_rows(
-    tasks: Sequence[Task], present: Collection[str], used: Mapping[str, Sequence[float]], since: str
+    tasks: Sequence[Task], current: Collection[str], usage: Mapping[str, Sequence[float]], since: str
 ) -> list[tuple[str, ...]]:
-    """Build the table rows. `present` holds the IDs of up-to-date tasks. Failures and restarts are counted from `since`."""
+    """Build the table rows. `current` holds the IDs of up-to-date tasks. Failures and restarts are counted from `since`."""
     new = [
         task
         for task in tasks
-        if task["ID"] in present and timestamp_seconds(task["CreatedAt"]) >= timestamp_seconds(since)
+        if task["ID"] in current and timestamp_seconds(task["CreatedAt"]) >= timestamp_seconds(since)
     ]
-    old = [task for task in tasks if task["ID"] not in present]
+    old = [task for task in tasks if task["ID"] not in current]
     return [
         _TABLE_HEADER,
-        ("new", *_version_stats(new, used, timestamp_seconds(since))),
-        ("before", *_version_stats(old, used, timestamp_seconds(since))),
+        ("new", *_version_stats(new, usage, timestamp_seconds(since))),
+        ("before", *_version_stats(old, usage, timestamp_seconds(since))),
     ]
 
 
-def _version_stats(tasks: Sequence[Task], used: Mapping[str, Sequence[float]], since: float) -> tuple[str, ...]:
+def _version_stats(tasks: Sequence[Task], usage: Mapping[str, Sequence[float]], since: float) -> tuple[str, ...]:
     """Return the cells for one version. CPU and memory are averages per task."""
     running = [task["ID"] for task in tasks if _is_running(task)]
-    known = [used[id] for id in running if id in used]
-    cpu, memory = (sum(figures[place] for figures in known) / len(known) if known else 0.0 for place in (0, 1))
-    ended = [task for task in tasks if timestamp_seconds(task["Status"].get("Timestamp")) >= since]
-    failed = sum(task["Status"]["State"] in ("failed", "rejected") for task in ended)
-    shown = (f"{100 * cpu:.1f}%", format_binary_size(int(memory))) if known else ("--", "--")
-    return str(len(running)), str(failed), str(_count_restarts(tasks, since)), *shown
+    samples = [usage[id] for id in running if id in usage]
+    cpu, memory = (sum(sample[index] for sample in samples) / len(samples) if samples else 0.0 for index in (0, 1))
+    recent = [task for task in tasks if timestamp_seconds(task["Status"].get("Timestamp")) >= since]
+    failed = sum(task["Status"]["State"] in ("failed", "rejected") for task in recent)
+    cells = (f"{100 * cpu:.1f}%", format_binary_size(int(memory))) if samples else ("--", "--")
+    return str(len(running)), str(failed), str(_count_restarts(tasks, since)), *cells
 
 
 def _count_restarts(tasks: Sequence[Task], since: float) -> int:

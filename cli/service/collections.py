@@ -46,19 +46,19 @@ class ListOption(NamedTuple):
 
     def change(self, spec: dict[str, Any], added: Sequence[Sequence[Item]], removed: Sequence[str] = ()) -> None:
         """Apply removals and then additions to `spec`, in place."""
-        kept = [i for i in get_path(spec, self.path) or [] if not any(self.matches(i, text) for text in removed)]
+        remaining = [i for i in get_path(spec, self.path) or [] if not any(self.matches(i, text) for text in removed)]
         new = {self.key(item): item for items in added for item in items}
-        items = [i for i in kept if self.key(i) not in new] + list(new.values())
+        items = [i for i in remaining if self.key(i) not in new] + list(new.values())
         if added or removed:
             set_path(spec, self.path, items)
 
 
 def get_path(spec: dict[str, Any], path: str) -> Any:
     """Return the value at a dotted path, or None if any component is missing."""
-    found: Any = spec
+    value: Any = spec
     for name in path.split("."):
-        found = (found or {}).get(name)
-    return found
+        value = (value or {}).get(name)
+    return value
 
 
 def _string_list_option(
@@ -84,8 +84,8 @@ def _port_matches(port: dict[str, Any], text: str) -> bool:
 
 def _host_matches(item: str, text: str) -> bool:
     ip, _, name = item.partition(" ")
-    wanted, _, address = text.partition(":")
-    return name == wanted and (not address or address == ip)
+    host, _, address = text.partition(":")
+    return name == host and (not address or address == ip)
 
 
 def _resource_kind(item: dict[str, Any]) -> str:
@@ -96,8 +96,8 @@ def _file_reference_option(flag: str, kind: str) -> ListOption:
     """Describe the --secret or --config option. cli/service/references.py fills in the IDs later."""
 
     def parse(text: str) -> list[Item]:
-        found = parsers.parse_file_reference(text)
-        return [{f"{kind}Name": found["Name"], "File": found["File"]}]
+        reference = parsers.parse_file_reference(text)
+        return [{f"{kind}Name": reference["Name"], "File": reference["File"]}]
 
     return ListOption(
         flag,
@@ -210,10 +210,10 @@ class MapOption(NamedTuple):
         return self.flag.replace("-", "_")
 
     def change(self, spec: dict[str, Any], added: Sequence[tuple[str, str]], removed: Sequence[str] = ()) -> None:
-        found = {k: v for k, v in (get_path(spec, self.path) or {}).items() if k not in removed}
+        remaining = {k: v for k, v in (get_path(spec, self.path) or {}).items() if k not in removed}
         if added or removed:
             set_path(spec, self.path, None)
-            set_path(spec, self.path, {**found, **dict(added)})
+            set_path(spec, self.path, {**remaining, **dict(added)})
 
 
 MAP_OPTIONS = (
@@ -229,9 +229,9 @@ def _declare_create_option(entry: ListOption | MapOption) -> Decorator:
 
 
 def _declare_update_options(entry: ListOption | MapOption) -> Decorator:
-    added = ValueType(entry.flag, entry.parse)
+    value_type = ValueType(entry.flag, entry.parse)
     return option_group(
-        grammar.option(f"--{entry.flag}-add", multiple=True, type=added, help=f"Add or replace: {entry.help}"),
+        grammar.option(f"--{entry.flag}-add", multiple=True, type=value_type, help=f"Add or replace: {entry.help}"),
         grammar.option(f"--{entry.flag}-rm", multiple=True, help=f"Remove what --{entry.flag}-add added"),
     )
 

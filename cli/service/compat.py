@@ -25,8 +25,8 @@ def check_daemon_features(client: Client, spec: dict[str, Any], before: dict[str
     if not node_id:
         return
     node = client.get(object_path("nodes", node_id))["Description"]
-    for known, what in new if node["Engine"].get("EngineVersion") else ():  # a new node has not reported yet
-        if known not in node.get("TaskFields", ()):
+    for feature, label in new if node["Engine"].get("EngineVersion") else ():  # a new node has not reported yet
+        if feature not in node.get("TaskFields", ()):
             raise CliError(
-                f"manager {node['Hostname']} is of an earlier release, which knows no {what}: upgrade it first"
+                f"manager {node['Hostname']} is of an earlier release, which knows no {label}: upgrade it first"
             )

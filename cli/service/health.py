@@ -57,39 +57,43 @@ class ServiceHealth(NamedTuple):
 
 
 def fetch_service_health(client: Client, **filters: list[str]) -> list[tuple[Service, ServiceHealth]]:
-    found = client.get("/services", filters=filters, status=True)
-    return [(service, _service_health(client, service)) for service in found]
+    services = client.get("/services", filters=filters, status=True)
+    return [(service, _service_health(client, service)) for service in services]
 
 
 def _service_health(client: Client, service: Service) -> ServiceHealth:
-    if told := service.get("Health"):
+    if reported := service.get("Health"):
         return ServiceHealth(
-            **{name: told[name.capitalize()] for name in ServiceHealth._fields if name.capitalize() in told}
+            **{name: reported[name.capitalize()] for name in ServiceHealth._fields if name.capitalize() in reported}
         )
     # Managers of the previous release do not report health, so derive it from the tasks.
     mode, status, update = service["Spec"]["Mode"], service["ServiceStatus"], service.get("UpdateStatus") or {}
     tasks = current_tasks(client, service["ID"])
     done = sum(task["Status"]["State"] == "complete" for task in tasks)
     ready = done + sum(task["Status"]["State"] == task["DesiredState"] == "running" for task in tasks)
-    wanted = (mode.get("ReplicatedJob") or {}).get("TotalCompletions")
-    wanted = wanted or status["DesiredTasks"] + status["CompletedTasks"]
+    desired = (mode.get("ReplicatedJob") or {}).get("TotalCompletions")
+    desired = desired or status["DesiredTasks"] + status["CompletedTasks"]
     if update.get("State", "").endswith("paused"):
-        return ServiceHealth("failed", update["Message"], wanted, ready, done)
-    changing = ready != wanted or update.get("State") in ("updating", "rollback_started")
-    return ServiceHealth("changing" if changing else "well", "", wanted, ready, done)
+        return ServiceHealth("failed", update["Message"], desired, ready, done)
+    changing = ready != desired or update.get("State") in ("updating", "rollback_started")
+    return ServiceHealth("changing" if changing else "well", "", desired, ready, done)
 
 
-def monitor_period(service: Service, now: ServiceHealth) -> float:
+def monitor_period(service: Service, health: ServiceHealth) -> float:
     """Return the seconds that all tasks must stay up: SHOAL_SERVICE_MONITOR, or else the service's monitor period.
 
     Return 0 if all tasks have completed, or if an update has already monitored them, including one that awaits approval.
     """
     update = (service.get("UpdateStatus") or {}).get("State")
-    if now.is_complete or update in ("completed", "rollback_completed") or (now.is_healthy and update == "paused"):
+    if (
+        health.is_complete
+        or update in ("completed", "rollback_completed")
+        or (health.is_healthy and update == "paused")
+    ):
         return 0
-    given = (service["Spec"].get("UpdateConfig") or {}).get("Monitor")
+    configured = (service["Spec"].get("UpdateConfig") or {}).get("Monitor")
     text = os.environ.get("SHOAL_SERVICE_MONITOR", "")
     try:
-        return float(text) if text else given / 1e9 if given else DEFAULT_MONITOR_PERIOD
+        return float(text) if text else configured / 1e9 if configured else DEFAULT_MONITOR_PERIOD
     except ValueError:
         raise CliError(f"invalid SHOAL_SERVICE_MONITOR {text!r}: a number of seconds is needed") from None

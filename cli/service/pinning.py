@@ -19,19 +19,19 @@ from common.text.image_reference import parse_reference
 
 def pin_image(client: Client, spec: dict[str, Any]) -> None:
     """Normalize the spec's image name and add its current digest and platforms. Warn if the registry does not provide them."""
-    given = get_path(spec, f"{CONTAINER_SPEC}.Image") or ""
+    name = get_path(spec, f"{CONTAINER_SPEC}.Image") or ""
     try:
-        reference = parse_reference(given).with_default_tag()
+        reference = parse_reference(name).with_default_tag()
     except InvalidArgument:
         return  # the manager reports the invalid name
     image = reference.familiar
     set_path(spec, f"{CONTAINER_SPEC}.Image", image)
-    if reference.digest or given.startswith("sha256:"):
+    if reference.digest or name.startswith("sha256:"):
         return
-    if found := resolve_image_digest(client, image):
-        set_path(spec, f"{CONTAINER_SPEC}.Image", f"{image}@{found['Digest']}")
-        if found["Platforms"]:
-            set_path(spec, "TaskTemplate.Placement.Platforms", found["Platforms"])
+    if pin := resolve_image_digest(client, image):
+        set_path(spec, f"{CONTAINER_SPEC}.Image", f"{image}@{pin['Digest']}")
+        if pin["Platforms"]:
+            set_path(spec, "TaskTemplate.Placement.Platforms", pin["Platforms"])
     else:
         warn_unpinned_image(image)
 

@@ -24,9 +24,9 @@ def current_tasks(client: Client, service_id: str) -> list[Task]:
     return [slots[slot] for slot in sorted(slots)]
 
 
-def format_task_bars(tasks: Sequence[Task], wanted: int) -> list[str]:
-    texts = [*map(_format_task_bar, tasks[:wanted]), *[""] * (wanted - len(tasks))]
-    return [f"{number}/{wanted}: {text}" for number, text in enumerate(texts, 1)]
+def format_task_bars(tasks: Sequence[Task], desired: int) -> list[str]:
+    texts = [*map(_format_task_bar, tasks[:desired]), *[""] * (desired - len(tasks))]
+    return [f"{number}/{desired}: {text}" for number, text in enumerate(texts, 1)]
 
 
 def _format_task_bar(task: Task) -> str:

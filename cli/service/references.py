@@ -23,8 +23,8 @@ def resolve_references(client: Client, spec: dict[str, Any]) -> None:
 
 def _fill_ids(client: Client, kind: str, references: list[dict[str, Any]]) -> None:
     names = [reference[f"{kind}Name"] for reference in references]
-    found = client.get(f"/{kind.lower()}s", filters={"name": names})
-    ids = {entry["Spec"]["Name"]: entry["ID"] for entry in found}
+    entries = client.get(f"/{kind.lower()}s", filters={"name": names})
+    ids = {entry["Spec"]["Name"]: entry["ID"] for entry in entries}
     for reference in references:
         name = reference[f"{kind}Name"]
         if name not in ids:

@@ -31,13 +31,13 @@ def job_runs(service: dict[str, Any]) -> list[JobRun]:
 
 def follow_job_run(client: Client, service_id: str, number: int) -> int:
     """Print the logs of a run until it finishes, and return its exit code. Raises CliError if it has none."""
-    shown: set[str] = set()
+    printed: set[str] = set()
     while True:
         service = client.get(object_path("services", service_id))
         run = next((run for run in job_runs(service) if run.get("Number", 0) == number), None)
         for task in _fetch_run_tasks(client, service_id, number):
-            if task["ID"] not in shown and task["Status"]["State"] not in _STATES_WITHOUT_LOGS:
-                shown.add(task["ID"])
+            if task["ID"] not in printed and task["Status"]["State"] not in _STATES_WITHOUT_LOGS:
+                printed.add(task["ID"])
                 _print_task_logs(client, task)
         if run is None:
             raise CliError(f"run {number} is not known any more")
@@ -48,8 +48,8 @@ def follow_job_run(client: Client, service_id: str, number: int) -> int:
 
 def _fetch_run_tasks(client: Client, service_id: str, number: int) -> list[dict[str, Any]]:
     tasks = client.get("/tasks", filters={"service": [service_id]})
-    of_run = [task for task in tasks if (task.get("JobIteration") or {}).get("Index") == number]
-    return sorted(of_run, key=lambda task: task["CreatedAt"])
+    run_tasks = [task for task in tasks if (task.get("JobIteration") or {}).get("Index") == number]
+    return sorted(run_tasks, key=lambda task: task["CreatedAt"])
 
 
 def _print_task_logs(client: Client, task: dict[str, Any]) -> None:

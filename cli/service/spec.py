@@ -35,19 +35,19 @@ def build_service_spec(ctx: grammar.Context) -> Spec:
     return spec
 
 
-def _option_values(entry: ListOption | MapOption, params: dict[str, Any], given: Any) -> Any:
+def _option_values(entry: ListOption | MapOption, params: dict[str, Any], values: Any) -> Any:
     """Return an option's items. For --env, add those from env files and take missing values from this process's environment."""
     if entry.flag != "env":
-        return given
-    texts = [item for items in given for item in items]
+        return values
+    texts = [item for items in values for item in items]
     variables = collect_environment(params.get("env_file", ()), texts)
     return [variables] if variables else []
 
 
 def _build_mode(params: dict[str, Any]) -> Spec:
     kind = params["mode"] or ("replicated-job" if params["schedule"] else "replicated")
-    replicas, at_once = params["replicas"], params["max_concurrent"]
-    if at_once is not None and kind != "replicated-job":
+    replicas, concurrency = params["replicas"], params["max_concurrent"]
+    if concurrency is not None and kind != "replicated-job":
         raise ValueError("max-concurrent can only be specified with replicated-job mode")
     if replicas is not None and kind.startswith("global"):
         raise ValueError(f"replicas can only be used with replicated or replicated-job mode, not with {kind}")
@@ -58,7 +58,9 @@ def _build_mode(params: dict[str, Any]) -> Spec:
     count = 1 if replicas is None else replicas
     if kind == "replicated":
         return {"Replicated": {"Replicas": count}}
-    return {"ReplicatedJob": {"MaxConcurrent": count if at_once is None else at_once, "TotalCompletions": count}}
+    return {
+        "ReplicatedJob": {"MaxConcurrent": count if concurrency is None else concurrency, "TotalCompletions": count}
+    }
 
 
 def apply_update_options(old: Spec, ctx: grammar.Context) -> Spec:
@@ -100,31 +102,33 @@ def _update_healthcheck(params: dict[str, Any], spec: Spec) -> None:
     health.fill(params, spec, HEALTHCHECK_SPEC)
 
 
-def _update_capabilities(spec: Spec, name: str, given: tuple[str, ...]) -> None:
+def _update_capabilities(spec: Spec, name: str, capabilities: tuple[str, ...]) -> None:
     """Apply --cap-add or --cap-drop. A capability in the opposite list is removed from that list instead."""
-    here, there = f"{CONTAINER_SPEC}.CapabilityAdd", f"{CONTAINER_SPEC}.CapabilityDrop"
+    path, opposite = f"{CONTAINER_SPEC}.CapabilityAdd", f"{CONTAINER_SPEC}.CapabilityDrop"
     if name == "cap_drop":
-        here, there = there, here
-    for capability in given:
-        full = capability.upper() if capability.upper().startswith(("CAP_", "ALL")) else f"CAP_{capability.upper()}"
-        others = get_path(spec, there) or []
-        if full in others:
-            set_path(spec, there, [other for other in others if other != full])
+        path, opposite = opposite, path
+    for capability in capabilities:
+        normalized = (
+            capability.upper() if capability.upper().startswith(("CAP_", "ALL")) else f"CAP_{capability.upper()}"
+        )
+        others = get_path(spec, opposite) or []
+        if normalized in others:
+            set_path(spec, opposite, [other for other in others if other != normalized])
         else:
-            set_path(spec, here, sorted({*(get_path(spec, here) or []), full}))
+            set_path(spec, path, sorted({*(get_path(spec, path) or []), normalized}))
 
 
-def set_replicas(spec: Spec, replicas: int | None, at_once: int | None = None) -> None:
+def set_replicas(spec: Spec, replicas: int | None, concurrency: int | None = None) -> None:
     """Set the number of replicas and, for a job, its concurrency. Raises ValueError for a global service."""
-    if replicas is None and at_once is None:
+    if replicas is None and concurrency is None:
         return
     mode = spec.get("Mode") or {}
-    if mode.get("Replicated") is not None and at_once is None:
+    if mode.get("Replicated") is not None and concurrency is None:
         mode["Replicated"]["Replicas"] = replicas
     elif mode.get("ReplicatedJob") is not None:
         if replicas is not None:
             mode["ReplicatedJob"]["TotalCompletions"] = replicas
-        if at_once is not None:
-            mode["ReplicatedJob"]["MaxConcurrent"] = at_once
+        if concurrency is not None:
+            mode["ReplicatedJob"]["MaxConcurrent"] = concurrency
     else:
         raise ValueError("scale can only be used with replicated or replicated-job mode")

@@ -41,34 +41,34 @@ class ConvergenceWatcher:
 
     def _poll(self) -> bool:
         """Poll once and return True if the wait is over."""
-        found = fetch_service_health(self._client, id=[self._id])
-        if not found:
+        results = fetch_service_health(self._client, id=[self._id])
+        if not results:
             raise CliError(f"service {self._id} was removed")
-        service, now = found[0]
+        service, health = results[0]
         update = service.get("UpdateStatus") or {}
-        if now.failure and update.get("State") not in UPDATING_STATES:
-            raise CliError(f"service {service['Spec']['Name']}: {now.failure}")
+        if health.failure and update.get("State") not in UPDATING_STATES:
+            raise CliError(f"service {service['Spec']['Name']}: {health.failure}")
         if update.get("State") == "rollback_completed" and not self._rollback:
             raise CliError(f"service {service['Spec']['Name']}: {summarize_update_failure(update['Message'])}")
-        if (later := format_next_run(service)) and not now.wanted:
-            self._area.update([f"next run: {later}"])
+        if (next_run := format_next_run(service)) and not health.wanted:
+            self._area.update([f"next run: {next_run}"])
             return True
-        self._healthy_since = min(self._healthy_since, time.monotonic()) if now.is_healthy else math.inf
-        left = (wanted := monitor_period(service, now)) and wanted - (time.monotonic() - self._healthy_since)
-        if left <= 0:
-            converged = now.is_healthy and update.get("State") != "paused"
+        self._healthy_since = min(self._healthy_since, time.monotonic()) if health.is_healthy else math.inf
+        remaining = (period := monitor_period(service, health)) and period - (time.monotonic() - self._healthy_since)
+        if remaining <= 0:
+            converged = health.is_healthy and update.get("State") != "paused"
             note = f"verify: Service {self._id} converged" if converged else f"verify: {update['Message']}"
         else:
             note = (
-                f"verify: Waiting {math.ceil(left)} seconds to verify that tasks are stable..."
-                if now.is_healthy
-                else now.why
+                f"verify: Waiting {math.ceil(remaining)} seconds to verify that tasks are stable..."
+                if health.is_healthy
+                else health.why
             )
-        lines = [f"overall progress: {now.ready} out of {now.wanted} tasks"]
-        if self._area.live and now.wanted <= MAX_PROGRESS_BARS:
-            lines += format_task_bars(current_tasks(self._client, self._id), now.wanted)
+        lines = [f"overall progress: {health.ready} out of {health.wanted} tasks"]
+        if self._area.live and health.wanted <= MAX_PROGRESS_BARS:
+            lines += format_task_bars(current_tasks(self._client, self._id), health.wanted)
         self._area.update([*lines, note] if note else lines)
-        return left <= 0
+        return remaining <= 0
 
 
 def wait_for_service(

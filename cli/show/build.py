@@ -37,10 +37,10 @@ class StepProgress:
 
     def append_output(self, data: bytes) -> list[str]:
         """Append output and return the lines that it completes. A carriage return overwrites the line."""
-        *whole, self._partial_line = (self._partial_line + data).split(b"\n")
-        fresh = [line.decode(errors="replace").rstrip("\r").rpartition("\r")[2] for line in whole]
-        self.lines = (self.lines + fresh)[-_FAILURE_TAIL_LINES:]
-        return fresh
+        *complete, self._partial_line = (self._partial_line + data).split(b"\n")
+        decoded = [line.decode(errors="replace").rstrip("\r").rpartition("\r")[2] for line in complete]
+        self.lines = (self.lines + decoded)[-_FAILURE_TAIL_LINES:]
+        return decoded
 
     def flush_output(self) -> list[str]:
         """Return any output after the last newline as a final line."""
@@ -69,19 +69,19 @@ class BuildDisplay:
         if step is None:
             self._handle_global_event(event)
             return
-        work = self.running_steps.get(step["id"]) or self._start_step(step)
+        progress = self.running_steps.get(step["id"]) or self._start_step(step)
         match event["type"]:
             case "Cached":
-                work.cached = True
+                progress.cached = True
             case "Log":
-                self.on_step_output(work, work.append_output(_decode_base64(event["data"])))
+                self.on_step_output(progress, progress.append_output(_decode_base64(event["data"])))
             case "Transfer":
-                work.transfers[event["name"]] = _format_transfer(event)
+                progress.transfers[event["name"]] = _format_transfer(event)
             case "Done" | "Failed":
-                self.on_step_output(work, work.flush_output())
+                self.on_step_output(progress, progress.flush_output())
                 del self.running_steps[step["id"]]
-                self.failed_step = work if event["type"] == "Failed" else self.failed_step
-                self.on_step_end(work, event.get("message") or "")
+                self.failed_step = progress if event["type"] == "Failed" else self.failed_step
+                self.on_step_end(progress, event.get("message") or "")
 
     def _handle_global_event(self, event: Event) -> None:
         """Handle an event that belongs to no step, including all output of a daemon that does not send step events."""
@@ -92,15 +92,15 @@ class BuildDisplay:
 
     def _start_step(self, step: dict[str, Any]) -> StepProgress:
         self.step_count += 1
-        work = self.running_steps[step["id"]] = StepProgress(step, self.step_count)
-        self.on_step_start(work)
-        return work
+        progress = self.running_steps[step["id"]] = StepProgress(step, self.step_count)
+        self.on_step_start(progress)
+        return progress
 
-    def on_step_start(self, work: StepProgress) -> None: ...
+    def on_step_start(self, step: StepProgress) -> None: ...
 
-    def on_step_output(self, work: StepProgress, lines: list[str]) -> None: ...
+    def on_step_output(self, step: StepProgress, lines: list[str]) -> None: ...
 
-    def on_step_end(self, work: StepProgress, failure: str) -> None: ...
+    def on_step_end(self, step: StepProgress, failure: str) -> None: ...
 
     def on_message(self, text: str) -> None:
         self.print_line(text.rstrip("\n"))
@@ -121,17 +121,17 @@ class BuildDisplay:
 class PlainBuildDisplay(BuildDisplay):
     """Prints one line per event, prefixed with the step number."""
 
-    def on_step_start(self, work: StepProgress) -> None:
-        self.print_line(f"#{work.number} {work.name}")
+    def on_step_start(self, step: StepProgress) -> None:
+        self.print_line(f"#{step.number} {step.name}")
 
-    def on_step_output(self, work: StepProgress, lines: list[str]) -> None:
+    def on_step_output(self, step: StepProgress, lines: list[str]) -> None:
         if lines:
-            head = f"#{work.number} {work.elapsed:.3f}"
-            self.print_line("\n".join(f"{head} {line}" for line in lines))
+            prefix = f"#{step.number} {step.elapsed:.3f}"
+            self.print_line("\n".join(f"{prefix} {line}" for line in lines))
 
-    def on_step_end(self, work: StepProgress, failure: str) -> None:
-        end = f"ERROR: {failure}" if failure else "CACHED" if work.cached else f"DONE {work.elapsed:.1f}s"
-        self.print_line(f"#{work.number} {end}")
+    def on_step_end(self, step: StepProgress, failure: str) -> None:
+        outcome = f"ERROR: {failure}" if failure else "CACHED" if step.cached else f"DONE {step.elapsed:.1f}s"
+        self.print_line(f"#{step.number} {outcome}")
 
 
 class QuietBuildDisplay(BuildDisplay):
@@ -139,9 +139,9 @@ class QuietBuildDisplay(BuildDisplay):
 
     def on_message(self, text: str) -> None: ...
 
-    def on_step_end(self, work: StepProgress, failure: str) -> None:
+    def on_step_end(self, step: StepProgress, failure: str) -> None:
         if failure:
-            _print_step_failure(self, work)
+            _print_step_failure(self, step)
 
 
 class LiveBuildDisplay(BuildDisplay):
@@ -158,12 +158,12 @@ class LiveBuildDisplay(BuildDisplay):
         with self._lock:
             super().handle_event(event)
 
-    def on_step_end(self, work: StepProgress, failure: str) -> None:
-        mark, colour = ("✘", "red") if failure else ("✔", "green")
-        time_text = "CACHED" if work.cached and not failure else f"{work.elapsed:.1f}s"
-        self.print_line(self._format_row(self._colorize(mark, colour), work.name, time_text))
+    def on_step_end(self, step: StepProgress, failure: str) -> None:
+        mark, color = ("✘", "red") if failure else ("✔", "green")
+        time_text = "CACHED" if step.cached and not failure else f"{step.elapsed:.1f}s"
+        self.print_line(self._format_row(self._colorize(mark, color), step.name, time_text))
         if failure:
-            _print_step_failure(self, work)
+            _print_step_failure(self, step)
 
     def print_line(self, line: str) -> None:
         with self._lock:
@@ -189,27 +189,27 @@ class LiveBuildDisplay(BuildDisplay):
 
     def _draw(self) -> None:
         lines: list[str] = []
-        for work in self.running_steps.values():
-            lines.append(self._format_row("⋯", work.name, f"{work.elapsed:.1f}s"))
-            tail = [*work.transfers.values(), *work.lines][-_LIVE_TAIL_LINES:]
+        for step in self.running_steps.values():
+            lines.append(self._format_row("⋯", step.name, f"{step.elapsed:.1f}s"))
+            tail = [*step.transfers.values(), *step.lines][-_LIVE_TAIL_LINES:]
             lines += [self._colorize(f"  │ {strip_colors(line)}", "dim") for line in tail]
         self._area.update(lines)
 
-    def _format_row(self, mark: str, name: str, end: str) -> str:
-        room = max(self._area.size[0] - len(end) - 4, 8)
-        shown = truncate_to_width(name, room)
-        return f"{mark} {shown}{' ' * (room - display_width(shown))} {end}"
+    def _format_row(self, mark: str, name: str, suffix: str) -> str:
+        width = max(self._area.size[0] - len(suffix) - 4, 8)
+        title = truncate_to_width(name, width)
+        return f"{mark} {title}{' ' * (width - display_width(title))} {suffix}"
 
-    def _colorize(self, text: str, colour: str) -> str:
-        return colorize(text, colour) if self._use_color else text
+    def _colorize(self, text: str, color: str) -> str:
+        return colorize(text, color) if self._use_color else text
 
 
-def _print_step_failure(board: BuildDisplay, work: StepProgress) -> None:
-    board.print_line("------")
-    board.print_line(f" > {work.name}:")
-    for line in work.lines:
-        board.print_line(line)
-    board.print_line("------")
+def _print_step_failure(display: BuildDisplay, step: StepProgress) -> None:
+    display.print_line("------")
+    display.print_line(f" > {step.name}:")
+    for line in step.lines:
+        display.print_line(line)
+    display.print_line("------")
 
 
 def create_build_display(progress: str, *, quiet: bool = False) -> BuildDisplay:
@@ -229,5 +229,5 @@ def _decode_base64(text: str) -> bytes:
 
 def _format_transfer(event: Event) -> str:
     done, total = event.get("current") or 0, event.get("total") or 0
-    figure = f" {format_progress_bar(done, total)}" if done or total else ""
-    return f"{event['status']} {event['name']}{figure}"
+    bar = f" {format_progress_bar(done, total)}" if done or total else ""
+    return f"{event['status']} {event['name']}{bar}"

@@ -33,16 +33,16 @@ def save_stream(fetch: Callable[[], Response], output: str) -> None:
 
 
 def _save_atomically(fetch: Callable[[], Response], output: str) -> None:
-    aside = f"{output}.{os.getpid()}.part"
+    temp_path = f"{output}.{os.getpid()}.part"
     try:
-        with fetch() as response, open(aside, "wb") as file:
+        with fetch() as response, open(temp_path, "wb") as file:
             _write_chunks(response.chunks(), file)
-        os.replace(aside, output)
+        os.replace(temp_path, output)
     except OSError as error:
         raise CliError(f"cannot write {output}: {error.strerror or error}") from None
     finally:
         with suppress(FileNotFoundError):
-            os.unlink(aside)
+            os.unlink(temp_path)
 
 
 def read_chunks(file: BinaryIO) -> Iterator[bytes]:

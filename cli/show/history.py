@@ -15,40 +15,41 @@ _DEFAULT_COLUMNS = ["Name", "CPUAvg", "CPUPeak", "MemAvg", "MemPeak"]
 
 def print_usage_history(items: list[UsageSeries], form: str, *, nodes: bool) -> None:
     """Print the usage history in the `--format` given by `form`. JSON output includes all data points."""
-    third = "Disk" if nodes else "Net"
+    extra = "Disk" if nodes else "Net"
     if form == "json":
         for item in items:
-            named = [
-                dict(zip((*_POINT_FIELDS, "Disk" if nodes else "Network"), one, strict=True)) for one in item["Points"]
+            points = [
+                dict(zip((*_POINT_FIELDS, "Disk" if nodes else "Network"), point, strict=True))
+                for point in item["Points"]
             ]
-            print(json.dumps(item | {"Points": named}, ensure_ascii=False))
+            print(json.dumps(item | {"Points": points}, ensure_ascii=False))
         return
-    print_list(items, _columns(nodes), [*_DEFAULT_COLUMNS, f"{third}Avg", f"{third}Peak"], form=form)
+    print_list(items, _columns(nodes), [*_DEFAULT_COLUMNS, f"{extra}Avg", f"{extra}Peak"], form=form)
 
 
 def _columns(nodes: bool) -> Columns:
     rate = format_binary_size if nodes else lambda number: f"{format_size(number, 3)}/s"
-    third = ("Disk", "DISK") if nodes else ("Net", "NET")
+    extra = ("Disk", "DISK") if nodes else ("Net", "NET")
     columns: dict[str, Any] = {"ID": ("ID", lambda i: i["ID"]), "Name": ("NAME", lambda i: i["Name"])}
     kinds = (
         (2, "CPU", "CPU", lambda number: f"{100 * number:.2f}%"),
         (3, "Mem", "MEM", format_binary_size),
-        (4, *third, rate),
+        (4, *extra, rate),
     )
-    for place, field, title, text in kinds:
-        columns[f"{field}Avg"] = f"{title} AVG", _aggregate_column(place, text, weighted_average)
-        columns[f"{field}Peak"] = f"{title} PEAK", _aggregate_column(place, text, peak)
+    for index, field, title, render in kinds:
+        columns[f"{field}Avg"] = f"{title} AVG", _aggregate_column(index, render, weighted_average)
+        columns[f"{field}Peak"] = f"{title} PEAK", _aggregate_column(index, render, peak)
     return columns
 
 
-def _aggregate_column(place: int, text: Any, of: Any) -> Any:
-    return lambda item: text(of(item["Points"], place)) if item["Points"] else "--"
+def _aggregate_column(index: int, render: Any, aggregate: Any) -> Any:
+    return lambda item: render(aggregate(item["Points"], index)) if item["Points"] else "--"
 
 
-def weighted_average(points: list[list[float]], place: int) -> float:
-    """Return the average of the value at index `place`, weighted by each point's duration."""
-    return sum(point[1] * point[place] for point in points) / sum(point[1] for point in points)
+def weighted_average(points: list[list[float]], index: int) -> float:
+    """Return the average of the value at `index`, weighted by each point's duration."""
+    return sum(point[1] * point[index] for point in points) / sum(point[1] for point in points)
 
 
-def peak(points: list[list[float]], place: int) -> float:
-    return max(point[place] for point in points)
+def peak(points: list[list[float]], index: int) -> float:
+    return max(point[index] for point in points)

@@ -15,13 +15,13 @@ SWARM_DETAIL_PREFIX = "com.docker.swarm."
 
 
 def stream_logs(
-    client: Client, path: str, query: dict[str, Any], naming: LogPrefixer | None, *, details: bool, tty: bool = False
+    client: Client, path: str, query: dict[str, Any], prefixer: LogPrefixer | None, *, details: bool, tty: bool = False
 ) -> None:
-    """Print the log stream at `path` until it ends, with prefixes from `naming`. `tty` means that the stream is not multiplexed."""
+    """Print the log stream at `path` until it ends, with prefixes from `prefixer`. `tty` means that the stream is not multiplexed."""
     with client.stream("GET", path, query=query) as response:
-        writer, splitter = LogWriter(naming, details=details, timestamps=bool(query.get("timestamps"))), FrameDecoder()
+        writer, decoder = LogWriter(prefixer, details=details, timestamps=bool(query.get("timestamps"))), FrameDecoder()
         for chunk in response.chunks():
-            for stream, payload in [(STDOUT, chunk)] if tty else splitter.feed(chunk):
+            for stream, payload in [(STDOUT, chunk)] if tty else decoder.feed(chunk):
                 writer.write(stream, payload)
         writer.flush()
 
@@ -84,12 +84,12 @@ class LogWriter:
 
     def _add_prefix(self, line: bytes) -> bytes:
         assert self._prefixer is not None
-        moment = b""
+        timestamp = b""
         if self._timestamps:
-            moment, _, line = line.partition(b" ")
-            moment += b" "
+            timestamp, _, line = line.partition(b" ")
+            timestamp += b" "
         raw, _, text = line.partition(b" ")
         details = parse_log_details(raw.decode(errors="replace"))
         others = [f"{k}={v}" for k, v in details.items() if k and not k.startswith(SWARM_DETAIL_PREFIX)]
-        shown = f"{','.join(others)} ".encode() if self._details and others else b""
-        return moment + self._prefixer.prefix(details).encode() + shown + text
+        extra = f"{','.join(others)} ".encode() if self._details and others else b""
+        return timestamp + self._prefixer.prefix(details).encode() + extra + text

@@ -23,13 +23,13 @@ def print_objects(
     if summary is not None:
         for_each_name(names, lambda name: print_escaped(summary(fetch(name))), None)
         return
-    found, errors = [], []
+    objects, errors = [], []
     for name in names:
         try:
-            found.append(fetch(name))
+            objects.append(fetch(name))
         except ApiError as error:
             errors.append(error.message)
-    _print_all(found, form)
+    _print_all(objects, form)
     _raise_errors(errors)
 
 
@@ -48,17 +48,19 @@ def render_object(value: Any, form: str) -> str:
     return compile_template(form)(value)
 
 
-def _print_all(found: list[Any], form: str) -> None:
+def _print_all(objects: list[Any], form: str) -> None:
     if not form:
         import json
 
-        print(json.dumps(found, indent=4, ensure_ascii=False))
-    for value in found if form else ():
+        print(json.dumps(objects, indent=4, ensure_ascii=False))
+    for value in objects if form else ():
         print_object(value, form)
 
 
-def for_each_name(names: Iterable[str], action: Callable[[str], Any], say: Callable[[str], str] | None = str) -> None:
-    """Run `action` for each name and print `say(name)` on success. Failures are reported at the end, with exit code 1."""
+def for_each_name(
+    names: Iterable[str], action: Callable[[str], Any], describe: Callable[[str], str] | None = str
+) -> None:
+    """Run `action` for each name and print `describe(name)` on success. Failures are reported at the end, with exit code 1."""
     errors = []
     for name in names:
         try:
@@ -68,8 +70,8 @@ def for_each_name(names: Iterable[str], action: Callable[[str], Any], say: Calla
         except CliError as error:
             errors.append(error.message)
             continue
-        if say is not None:
-            print(say(name))
+        if describe is not None:
+            print(describe(name))
     _raise_errors(errors)
 
 

@@ -12,9 +12,9 @@ if TYPE_CHECKING:
 
 def format_container_ports(ports: Iterable[Mapping[str, Any]]) -> str:
     """Format a container's port list ({IP, PrivatePort, PublicPort, Type}), merging consecutive ports into ranges."""
-    found = {(p.get("IP") or "", p.get("Type") or "tcp", p["PrivatePort"], p.get("PublicPort") or 0) for p in ports}
+    mappings = {(p.get("IP") or "", p.get("Type") or "tcp", p["PrivatePort"], p.get("PublicPort") or 0) for p in ports}
     runs: list[_PortRange] = []
-    for ip, protocol, private, public in sorted(found):
+    for ip, protocol, private, public in sorted(mappings):
         if runs and _next_in_range(runs[-1]) == (ip, protocol, private, public):
             runs[-1] = (*runs[-1][:4], runs[-1][4] + 1)
         else:
@@ -29,8 +29,8 @@ def _next_in_range(run: _PortRange) -> tuple[str, str, int, int]:
 
 
 def _format_mapping(ip: str, protocol: str, private: int, public: int, length: int) -> str:
-    inside = f"{_format_range(private, length)}/{protocol}"
-    return f"{join_host_port(ip, _format_range(public, length))}->{inside}" if public else inside
+    target = f"{_format_range(private, length)}/{protocol}"
+    return f"{join_host_port(ip, _format_range(public, length))}->{target}" if public else target
 
 
 def join_host_port(ip: str, port: str) -> str:

@@ -17,15 +17,15 @@ _REDRAW_INTERVAL = 0.1  # seconds
 _TRANSIENT_STATUSES = ("Downloading", "Extracting", "Pushing", "Verifying Checksum")  # shown only on a terminal
 
 
-def with_progress_bar(pieces: Iterable[bytes], verb: str, total: int) -> Iterator[bytes]:
+def with_progress_bar(chunks: Iterable[bytes], verb: str, total: int) -> Iterator[bytes]:
     """Pass chunks through, showing a progress bar if stderr is a terminal. `total` is 0 if unknown."""
-    area, done, drawn = StatusArea(sys.stderr), 0, time.monotonic()
-    for piece in pieces:
-        done += len(piece)
-        if area.live and time.monotonic() - drawn >= _REDRAW_INTERVAL:
-            drawn = time.monotonic()
+    area, done, drawn_at = StatusArea(sys.stderr), 0, time.monotonic()
+    for chunk in chunks:
+        done += len(chunk)
+        if area.live and time.monotonic() - drawn_at >= _REDRAW_INTERVAL:
+            drawn_at = time.monotonic()
             area.update([f"{verb} {format_progress_bar(done, total)}"])
-        yield piece
+        yield chunk
     area.update(())
 
 

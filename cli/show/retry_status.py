@@ -8,8 +8,8 @@ from cli.escape import escape_controls
 from cli.show.units import format_timestamp_age
 
 
-def format_retry_status(tried: Mapping[str, str]) -> str:
+def format_retry_status(status: Mapping[str, str]) -> str:
     """Return "ok", or the time of the first failure and the error."""
-    if not tried["Trouble"]:
+    if not status["Trouble"]:
         return "ok"
-    return f"failing since {format_timestamp_age(tried['FailingSince'])}: {escape_controls(tried['Trouble'])}"
+    return f"failing since {format_timestamp_age(status['FailingSince'])}: {escape_controls(status['Trouble'])}"

@@ -96,12 +96,14 @@ class StatusLines(StatusArea):
         self._name_width = max(map(len, self._statuses), default=0)
         self._use_color = should_use_color(sys.stderr)
 
-    def set_status(self, name: str, text: str, colour: str = "", *, passing: bool = False) -> None:
+    def set_status(self, name: str, text: str, color: str = "", *, passing: bool = False) -> None:
         """Set the status for a name. A `passing` status is transient and shown only on a terminal."""
         if self.live or not passing:
-            self._statuses[name] = escape_controls(text.replace("\n", " ")), colour if self._use_color else ""
+            self._statuses[name] = escape_controls(text.replace("\n", " ")), color if self._use_color else ""
             self.update(
-                f"{name:<{self._name_width}}  {colorize(*shown)}" for name, shown in self._statuses.items() if shown[0]
+                f"{name:<{self._name_width}}  {colorize(*status)}"
+                for name, status in self._statuses.items()
+                if status[0]
             )
 
 
@@ -115,17 +117,17 @@ def display_width(text: str) -> int:
     return len(text) if text.isascii() else sum(map(_char_width, text))
 
 
-def truncate_to_width(text: str, room: int) -> str:
+def truncate_to_width(text: str, width: int) -> str:
     """Truncate text to the given number of terminal columns, marking a cut with an ellipsis."""
-    if display_width(text) <= room:
+    if display_width(text) <= width:
         return text
-    kept, room = "", room - 1
-    for piece in _COLOR_OR_CHAR_PATTERN.findall(text):
-        room -= display_width(piece)
-        if room < 0:
+    result, width = "", width - 1
+    for token in _COLOR_OR_CHAR_PATTERN.findall(text):
+        width -= display_width(token)
+        if width < 0:
             break
-        kept += piece
-    return f"{kept}…{_COLOR_RESET if _COLOR_PATTERN.search(kept) else ''}"
+        result += token
+    return f"{result}…{_COLOR_RESET if _COLOR_PATTERN.search(result) else ''}"
 
 
 def _char_width(char: str) -> int:

@@ -40,17 +40,17 @@ def should_use_color(stream: TextIO | None = None) -> bool:
     return is_ansi_terminal(stream or sys.stdout) and not os.environ.get("NO_COLOR")
 
 
-def colorize(text: str, colour: str) -> str:
+def colorize(text: str, color: str) -> str:
     """Wrap `text` in a color from _ANSI_CODES, or in none for "". Callers check `should_use_color` first."""
-    return f"\033[{_ANSI_CODES[colour]}m{text}\033[0m" if colour else text
+    return f"\033[{_ANSI_CODES[color]}m{text}\033[0m" if color else text
 
 
 def state_color(text: str) -> str:
     """Return the color for a state: red for failed, yellow for pending and green for running."""
-    words = text.lower()
-    for colour, marks in _STATE_COLORS:
-        if any(mark in words for mark in marks):
-            return colour
+    lowered = text.lower()
+    for color, keywords in _STATE_COLORS:
+        if any(keyword in lowered for keyword in keywords):
+            return color
     return ""
 
 

@@ -24,15 +24,15 @@ def render_table(
     widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
     if width is not None:
         headers = [len(title) for title in rows[0]]
-        least = [
+        minimums = [
             min(MIN_SPARE_WIDTH, size) if title in spare else size for title, size in zip(rows[0], widths, strict=True)
         ]
-        widths = _shrink_widths(widths, width, least)
+        widths = _shrink_widths(widths, width, minimums)
         widths = _shrink_widths(
             widths, width, [min(size, max(h, MIN_COLUMN_WIDTH)) for h, size in zip(headers, widths, strict=True)]
         )
-    painted = [colour and title in _STATE_HEADERS for title in rows[0]]
-    return [_format_row(row, widths, painted if number else [False] * len(row)) for number, row in enumerate(rows)]
+    colored = [colour and title in _STATE_HEADERS for title in rows[0]]
+    return [_format_row(row, widths, colored if index else [False] * len(row)) for index, row in enumerate(rows)]
 
 
 def print_table(
@@ -40,30 +40,30 @@ def print_table(
 ) -> None:
     """Print a table, truncated to the terminal's width if `trunc`. `below` holds an optional extra line for each row."""
     width = terminal_size().columns if trunc and sys.stdout.isatty() else None
-    for number, line in enumerate(render_table(rows, width, should_use_color(), spare)):
+    for index, line in enumerate(render_table(rows, width, should_use_color(), spare)):
         print(line)
-        if below and below[number]:
-            print(f"    {below[number]}")
+        if below and below[index]:
+            print(f"    {below[index]}")
 
 
-def _format_row(row: Sequence[str], widths: Sequence[int], painted: Sequence[bool]) -> str:
+def _format_row(row: Sequence[str], widths: Sequence[int], colored: Sequence[bool]) -> str:
     cells = []
-    for number, (cell, width, colour) in enumerate(zip(row, widths, painted, strict=True)):
+    for index, (cell, width, color) in enumerate(zip(row, widths, colored, strict=True)):
         text = ellipsize(cell, width)
-        pad = " " * (width - len(text)) if number < len(row) - 1 else ""
-        cells.append((colorize(text, state_color(text)) if colour else text) + pad)
+        pad = " " * (width - len(text)) if index < len(row) - 1 else ""
+        cells.append((colorize(text, state_color(text)) if color else text) + pad)
     return COLUMN_GAP.join(cells).rstrip()
 
 
-def _shrink_widths(widths: list[int], total: int, least: list[int]) -> list[int]:
+def _shrink_widths(widths: list[int], total: int, minimums: list[int]) -> list[int]:
     """Shrink columns one character at a time, those with the most slack first, until the line fits or all are at their minimum."""
     excess = sum(widths) + len(COLUMN_GAP) * (len(widths) - 1) - total
     widths = list(widths)
     while excess > 0:
-        spare, column = max(
-            (width - low, number) for number, (width, low) in enumerate(zip(widths, least, strict=True))
+        slack, column = max(
+            (width - low, index) for index, (width, low) in enumerate(zip(widths, minimums, strict=True))
         )
-        if spare <= 0:
+        if slack <= 0:
             break
         widths[column] -= 1
         excess -= 1

@@ -28,7 +28,7 @@ class NameResolver:
         self._cache: dict[tuple[str, str], str] = {}
 
     def service_name(self, service_id: str) -> str:
-        return self._lookup("services", service_id, lambda found: found["Spec"]["Name"])
+        return self._lookup("services", service_id, lambda service: service["Spec"]["Name"])
 
     def node_name(self, node_id: str) -> str:
         return self._lookup("nodes", node_id, lambda n: n["Spec"].get("Name") or n["Description"]["Hostname"])
@@ -42,16 +42,16 @@ class NameResolver:
 
     def fetch_task(self, task_id: str) -> Task:
         """Fetch a task. Raises ApiError if it no longer exists."""
-        found: Task = self._client.get(object_path("tasks", task_id))
-        return found
+        task: Task = self._client.get(object_path("tasks", task_id))
+        return task
 
-    def _lookup(self, kind: str, object_id: str, pick: Any) -> str:
+    def _lookup(self, kind: str, object_id: str, name_of: Any) -> str:
         if not object_id or not self._resolve:
             return object_id
         key = (kind, object_id)
         if key not in self._cache:
             try:
-                self._cache[key] = str(pick(self._client.get(object_path(kind, object_id))))
+                self._cache[key] = str(name_of(self._client.get(object_path(kind, object_id))))
             except ApiError:
                 self._cache[key] = object_id
         return self._cache[key]
@@ -74,8 +74,8 @@ def print_tasks(
     names, trunc = NameResolver(client, not no_resolve), not no_trunc
     ordered = sorted(tasks, key=lambda t: -timestamp_seconds(t.get("CreatedAt")))
     ordered.sort(key=lambda t: (names.service_name(t.get("ServiceID") or ""), t.get("Slot") or 0, _global_task_node(t)))
-    labelled = _display_names(ordered, names)
-    columns = _columns(labelled, names, trunc)
+    labels = _display_names(ordered, names)
+    columns = _columns(labels, names, trunc)
     if trunc and not quiet and form in ("", "table"):
         _print_task_table(ordered, columns, canary)
         return
@@ -91,17 +91,17 @@ def _print_task_table(tasks: Sequence[Task], columns: Columns, canary: Collectio
     """Print the default table with untruncated errors: in their column or, on a terminal, below each task."""
     columns = {**columns, "Error": ("ERROR", lambda t: _format_error(t, False))}
     below: list[str] = []
-    shown = DEFAULT_COLUMNS
+    visible = DEFAULT_COLUMNS
     if sys.stdout.isatty():
         below = ["", *(escape_controls(task["Status"].get("Err") or "") for task in tasks)]
-        shown = [
+        visible = [
             name for name in DEFAULT_COLUMNS if name != "Error" and (name != "Ports" or any(map(_format_ports, tasks)))
         ]
     if canary:
         columns["Version"] = ("VERSION", lambda t: "new" if t["ID"] in canary else "")
-        shown = [*shown, "Version"]
-    rows = [[escape_controls(columns[name][1](task)) for name in shown] for task in tasks]
-    table.print_table([[columns[name][0] for name in shown], *rows], spare=("ID", "IMAGE"), below=below)
+        visible = [*visible, "Version"]
+    rows = [[escape_controls(columns[name][1](task)) for name in visible] for task in tasks]
+    table.print_table([[columns[name][0] for name in visible], *rows], spare=("ID", "IMAGE"), below=below)
 
 
 def _display_names(tasks: Sequence[Task], names: NameResolver) -> dict[str, str]:

@@ -28,11 +28,11 @@ def _humanize_long_duration(hours: int, duration: float) -> str:
     return f"{int(duration // _DAY // 365)} years"
 
 
-def format_age(moment: float, now: float | None = None) -> str:
+def format_age(timestamp: float, now: float | None = None) -> str:
     """Format a UNIX timestamp as an age, such as "5 minutes ago", or "N/A" for 0."""
-    if not moment:
+    if not timestamp:
         return "N/A"
-    return f"{humanize_duration((time.time() if now is None else now) - moment)} ago"
+    return f"{humanize_duration((time.time() if now is None else now) - timestamp)} ago"
 
 
 def format_timestamp_age(timestamp: str | None) -> str:

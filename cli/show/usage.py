@@ -51,11 +51,11 @@ def cpu_percent(stats: Stats) -> float:
     """Return the CPU time used since the previous sample, as a percentage of one CPU."""
     now, before = stats.get("cpu_stats") or {}, stats.get("precpu_stats") or {}
     used = _total_cpu_time(now) - _total_cpu_time(before)
-    passed = (now.get("system_cpu_usage") or 0) - (before.get("system_cpu_usage") or 0)
-    if used <= 0 or passed <= 0:
+    elapsed = (now.get("system_cpu_usage") or 0) - (before.get("system_cpu_usage") or 0)
+    if used <= 0 or elapsed <= 0:
         return 0.0
     cpus = now.get("online_cpus") or len((now.get("cpu_usage") or {}).get("percpu_usage") or [0])
-    return float(used / passed * cpus * 100)
+    return float(used / elapsed * cpus * 100)
 
 
 def _total_cpu_time(cpu: Stats) -> int:

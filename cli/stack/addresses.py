@@ -28,13 +28,13 @@ Service = dict[str, Any]
 def print_service_addresses(node: DeployNode, stack: str, names: Collection[str], *, every: bool = False) -> None:
     """Print a line to stderr for each named service that has addresses, or for all of them if `every`."""
     services = _wait_for_ports(node.client, stack)
-    found = {name: [*service_addresses(node, one)] for name, one in services.items() if name in names}
-    if any(one.get("URLs") for name, one in services.items() if name in names):
+    by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
+    if any(service.get("URLs") for name, service in services.items() if name in names):
         _wait_for_routes(node.client)
-    width = max(map(len, found), default=0)
-    for name, known in found.items():
-        if known or every:
-            grammar.echo(f"{name:<{width}}  {'  '.join(known)}".rstrip(), err=True)
+    width = max(map(len, by_name), default=0)
+    for name, addresses in by_name.items():
+        if addresses or every:
+            grammar.echo(f"{name:<{width}}  {'  '.join(addresses)}".rstrip(), err=True)
 
 
 def _wait_for_routes(client: Client) -> None:
@@ -51,31 +51,31 @@ def service_addresses(node: DeployNode, service: Service) -> Iterator[str]:
     for url in service.get("URLs") or ():
         if node.client.is_local or not _LOCALHOST_URL.match(url):
             yield url
-    known = [port for port in (service.get("Endpoint") or {}).get("Ports") or () if port.get("PublishedPort")]
-    for port in sorted(known, key=lambda port: int(port["PublishedPort"])):
+    ports = [port for port in (service.get("Endpoint") or {}).get("Ports") or () if port.get("PublishedPort")]
+    for port in sorted(ports, key=lambda port: int(port["PublishedPort"])):
         number, protocol = port["PublishedPort"], port["Protocol"]
         if port.get("PublishMode") == "host" and not node.is_only_node:
             yield f"port {number}/{protocol} of its tasks' nodes"
             continue
         address = port.get("HostIP") or node.client.host
-        shown = join_host_port("localhost" if address in ("127.0.0.1", "0.0.0.0", "::") else address, str(number))
+        host_port = join_host_port("localhost" if address in ("127.0.0.1", "0.0.0.0", "::") else address, str(number))
         scheme = _SCHEMES_BY_PORT.get(port["TargetPort"]) if protocol == "tcp" else None
-        yield f"{scheme}://{shown}" if scheme else shown if protocol == "tcp" else f"{shown}/{protocol}"
+        yield f"{scheme}://{host_port}" if scheme else host_port if protocol == "tcp" else f"{host_port}/{protocol}"
 
 
 def _wait_for_ports(client: Client, stack: str) -> dict[str, Service]:
     """Return the stack's services by short name, after waiting briefly for their ports to be assigned."""
-    end = time.monotonic() + PORT_ALLOCATION_TIMEOUT
+    deadline = time.monotonic() + PORT_ALLOCATION_TIMEOUT
     while True:
-        found = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
-        if all(map(_has_allocated_ports, found)) or time.monotonic() > end:
-            named = {service["Spec"]["Name"].removeprefix(f"{stack}_"): service for service in found}
-            return dict(sorted(named.items()))
+        services = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
+        if all(map(_has_allocated_ports, services)) or time.monotonic() > deadline:
+            by_name = {service["Spec"]["Name"].removeprefix(f"{stack}_"): service for service in services}
+            return dict(sorted(by_name.items()))
         time.sleep(_POLL_INTERVAL)
 
 
 def _has_allocated_ports(service: Service) -> bool:
     """Return whether all published ports are assigned. Host-mode ports are exempt, because each task's node assigns them."""
-    wanted = (service["Spec"].get("EndpointSpec") or {}).get("Ports") or []
-    given = (service.get("Endpoint") or {}).get("Ports") or []
-    return len(given) >= len(wanted) and all(p.get("PublishedPort") or p["PublishMode"] == "host" for p in given)
+    desired = (service["Spec"].get("EndpointSpec") or {}).get("Ports") or []
+    assigned = (service.get("Endpoint") or {}).get("Ports") or []
+    return len(assigned) >= len(desired) and all(p.get("PublishedPort") or p["PublishMode"] == "host" for p in assigned)

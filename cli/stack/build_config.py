@@ -57,101 +57,105 @@ class ServiceBuild(NamedTuple):
     @property
     def context_services(self) -> dict[str, str]:
         """The services whose images are used as contexts, by context name."""
-        found = self.sources.contexts.items()
-        return {name: place.removeprefix(SERVICE_PREFIX) for name, place in found if place.startswith(SERVICE_PREFIX)}
+        contexts = self.sources.contexts.items()
+        return {
+            name: location.removeprefix(SERVICE_PREFIX)
+            for name, location in contexts
+            if location.startswith(SERVICE_PREFIX)
+        }
 
     def with_images(self, images: Mapping[str, str]) -> ServiceBuild:
         """Return a copy with each "service:NAME" context replaced by that service's image from `images`."""
         from cli.build.named_contexts import IMAGE_CONTEXT_PREFIX
 
-        found = {name: f"{IMAGE_CONTEXT_PREFIX}{images[service]}" for name, service in self.context_services.items()}
-        return self._replace(sources=self.sources._replace(contexts={**self.sources.contexts, **found}))
+        resolved = {name: f"{IMAGE_CONTEXT_PREFIX}{images[service]}" for name, service in self.context_services.items()}
+        return self._replace(sources=self.sources._replace(contexts={**self.sources.contexts, **resolved}))
 
 
 def plan_builds(project: Project) -> dict[str, ServiceBuild]:
     """Return the builds that the selected services need, by service, with dependencies first. Raises CliError."""
     services = project.compose["services"]
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        found = {
+        builds = {
             name: _parse_build(service["build"], project.compose, f"services.{name}.build")
             for name, service in services.items()
             if service.get("build")
         }
-        for name, build in found.items():
+        for name, build in builds.items():
             for context, other in build.context_services.items():
                 where = f"services.{name}.build.additional_contexts.{context}"
                 if other not in services:
                     raise ComposeError(where, f"service {other!r} is not in the project")
-                if other not in found and not services[other].get("image"):
+                if other not in builds and not services[other].get("image"):
                     raise ComposeError(where, f"service {other!r} has neither an image nor a build")
-        needed = _with_build_dependencies(found, [*(project.only or found), *find_image_builders(project).values()])
+        needed = _with_build_dependencies(builds, [*(project.only or builds), *find_image_builders(project).values()])
         try:
             order = TopologicalSorter(
-                {name: build.context_services.values() for name, build in found.items()}
+                {name: build.context_services.values() for name, build in builds.items()}
             ).static_order()
-            return {name: found[name] for name in order if name in needed}
+            return {name: builds[name] for name in order if name in needed}
         except CycleError as error:
-            way = " → ".join(reversed(error.args[1]))
+            cycle = " → ".join(reversed(error.args[1]))
             raise ComposeError(
-                f"services.{error.args[1][0]}.build", f"it would be built with its own image: {way}"
+                f"services.{error.args[1][0]}.build", f"it would be built with its own image: {cycle}"
             ) from None
 
 
 def _with_build_dependencies(builds: Mapping[str, ServiceBuild], names: Iterable[str]) -> set[str]:
-    found, waiting = set[str](), [*names]
-    while waiting:
-        name = waiting.pop()
-        if name in builds and name not in found:
-            found.add(name)
-            waiting += builds[name].context_services.values()
-    return found
+    needed, pending = set[str](), [*names]
+    while pending:
+        name = pending.pop()
+        if name in builds and name not in needed:
+            needed.add(name)
+            pending += builds[name].context_services.values()
+    return needed
 
 
 def _parse_build(value: Any, compose: Compose, where: str) -> ServiceBuild:
-    given = check_keys(value if isinstance(value, dict) else {"context": value}, _BUILD_KEYS, where)
-    context = as_str(given.get("context"), f"{where}.context") or "."
+    config = check_keys(value if isinstance(value, dict) else {"context": value}, _BUILD_KEYS, where)
+    context = as_str(config.get("context"), f"{where}.context") or "."
     remote = not is_local_context(context)
     context = context if remote else compose.resolve_path(context)
-    dockerfile = as_str(given.get("dockerfile"), f"{where}.dockerfile")
-    query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True, **map_fields(given, _QUERY_FIELDS, where)}
-    arguments = as_pairs(given.get("args"), f"{where}.args")
+    dockerfile = as_str(config.get("dockerfile"), f"{where}.dockerfile")
+    query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True, **map_fields(config, _QUERY_FIELDS, where)}
+    arguments = as_pairs(config.get("args"), f"{where}.args")
     query["buildargs"] = json.dumps({n: compose.env.get(n) if v is None else v for n, v in arguments.items()})
-    platforms = as_str_list(given.get("platforms"), f"{where}.platforms")
+    platforms = as_str_list(config.get("platforms"), f"{where}.platforms")
     if len(platforms) > 1:
         raise ComposeError(f"{where}.platforms", "one platform can be built at a time: name one")
     inline = (
-        as_str(given["dockerfile_inline"], f"{where}.dockerfile_inline") if given.get("dockerfile_inline") else None
+        as_str(config["dockerfile_inline"], f"{where}.dockerfile_inline") if config.get("dockerfile_inline") else None
     )
     path = dockerfile if remote or not dockerfile else os.path.join(context, dockerfile)
     sources = BuildSources(
         context,
         path if inline is None else "",
         None if inline is None else inline.encode(),
-        parse_each(given.get("secrets"), f"{where}.secrets", lambda item, place: _parse_secret(item, compose, place)),
-        _parse_contexts(given.get("additional_contexts"), compose, f"{where}.additional_contexts"),
-        _parse_ssh_agents(given.get("ssh"), compose, f"{where}.ssh"),
+        parse_each(config.get("secrets"), f"{where}.secrets", lambda item, at: _parse_secret(item, compose, at)),
+        _parse_contexts(config.get("additional_contexts"), compose, f"{where}.additional_contexts"),
+        _parse_ssh_agents(config.get("ssh"), compose, f"{where}.ssh"),
     )
     platform = {"platform": platforms[0]} if platforms else {}
-    return ServiceBuild(sources, query | platform | {"t": as_str_list(given.get("tags"), f"{where}.tags")})
+    return ServiceBuild(sources, query | platform | {"t": as_str_list(config.get("tags"), f"{where}.tags")})
 
 
 def _parse_secret(value: Any, compose: Compose, where: str) -> tuple[str, bytes]:
-    given = value if isinstance(value, dict) else {"source": as_str(value, where)}
-    source = as_str(given.get("source"), where)
+    config = value if isinstance(value, dict) else {"source": as_str(value, where)}
+    source = as_str(config.get("source"), where)
     if source not in compose["secrets"]:
         raise ComposeError(where, f"secret {source!r} is not defined under secrets")
-    return as_str(given.get("target"), where) or source, read_content(compose, "secrets", source)
+    return as_str(config.get("target"), where) or source, read_content(compose, "secrets", source)
 
 
 def _parse_contexts(value: Any, compose: Compose, where: str) -> dict[str, str]:
-    found = {}
-    for name, place in as_pairs(value, where).items():
-        if not place:
+    contexts = {}
+    for name, location in as_pairs(value, where).items():
+        if not location:
             raise ComposeError(where, f"{name} has no place: write {name}=PLACE", at=f"{where}.{name}")
-        found[name] = compose.resolve_path(place) if is_local_context(place) else place
-    return found
+        contexts[name] = compose.resolve_path(location) if is_local_context(location) else location
+    return contexts
 
 
 def _parse_ssh_agents(value: Any, compose: Compose, where: str) -> list[SshAgent]:
-    given = as_pairs([value] if isinstance(value, str) else value, where)
-    return [(id, (compose.resolve_path(path),) if path else ()) for id, path in given.items()]
+    agents = as_pairs([value] if isinstance(value, str) else value, where)
+    return [(id, (compose.resolve_path(path),) if path else ()) for id, path in agents.items()]

@@ -36,50 +36,54 @@ def build_project_images(node: DeployNode, project: Project, lines: StatusLines)
     """
     if not (builds := plan_builds(project)):
         return {}
-    address, client = _push_registry(node, builds), node.client
-    found: dict[str, tuple[str, str]] = {}
+    registry, client = _push_registry(node, builds), node.client
+    results: dict[str, tuple[str, str]] = {}
     images = {name: str(service.get("image") or "") for name, service in project.compose["services"].items()}
     unbuilt = {
-        name: (_target_image_name(project, name, address) if name in builds else images[name], "") for name in images
+        name: (_target_image_name(project, name, registry) if name in builds else images[name], "") for name in images
     }
     send_deployment(node, project, build_deployment(node, project, unbuilt), dry_run=True)
-    made: list[tuple[ServiceBuild, str]] = []
+    built: list[tuple[ServiceBuild, str]] = []
     for name, build in builds.items():
-        image, build = _target_image_name(project, name, address), build.with_images(images)
-        images[name] = id = next((id for other, id in made if other == build), "")
+        image, build = _target_image_name(project, name, registry), build.with_images(images)
+        images[name] = id = next((id for other, id in built if other == build), "")
         if id:  # services may share one `build`
             _tag_image(client, id, image)
         else:
             with _reporting_build_errors(project, name):
                 images[name] = id = _build_image(client, build, image, _OneLineBuildDisplay(lines, name))
-            made.append((build, id))
-        before = next(
-            (other for other in found if (_target_image_name(project, other, address), images[other]) == (image, id)),
+            built.append((build, id))
+        twin = next(
+            (
+                other
+                for other in results
+                if (_target_image_name(project, other, registry), images[other]) == (image, id)
+            ),
             "",
         )
-        found[name] = found.get(before) or (
-            _push_image(client, image, name, lines) if address else _tag_with_image_id(client, image, id)
+        results[name] = results.get(twin) or (
+            _push_image(client, image, name, lines) if registry else _tag_with_image_id(client, image, id)
         )
-        lines.set_status(name, f"{'pushed' if address else 'built'} {image}")
+        lines.set_status(name, f"{'pushed' if registry else 'built'} {image}")
     lines.finish()
-    return found
+    return results
 
 
 def find_built_images(node: DeployNode, project: Project) -> dict[str, tuple[str, str]]:
     """Return (image, digest) by service from earlier builds. Raises CliError if an image was never built."""
     if not (builds := plan_builds(project)):
         return {}
-    address = _push_registry(node, builds)
-    found = {}
+    registry = _push_registry(node, builds)
+    results = {}
     for name in dict.fromkeys([*(project.only or builds), *find_image_builders(project).values()]):
         if name in builds:
-            image = _target_image_name(project, name, address)
-            if (known := _find_built_image(node.client, image, in_registry=bool(address))) is None:
+            image = _target_image_name(project, name, registry)
+            if (result := _find_built_image(node.client, image, in_registry=bool(registry))) is None:
                 raise CliError(
                     f"service {name} has no image: {image} was never built. Leave --no-build out", EXIT_BUILD_FAILED
                 )
-            found[name] = known
-    return found
+            results[name] = result
+    return results
 
 
 def _push_registry(node: DeployNode, builds: Collection[str]) -> str:
@@ -114,11 +118,11 @@ def deployed_images(node: DeployNode, project: Project) -> dict[str, tuple[str, 
         last = node.client.get(stack_path(project.name))["Revisions"][-1]
     except (ApiError, IndexError):
         last = {}
-    known = (last.get("Project") or {}).get("services") or {}
+    services = (last.get("Project") or {}).get("services") or {}
     pins = last.get("Images") or {}
     return {
         name: (
-            known.get(name, {}).get("image") or _target_image_name(project, name, node.registry),
+            services.get(name, {}).get("image") or _target_image_name(project, name, node.registry),
             pins.get(name, {}).get("Digest", ""),
         )
         for name in builds
@@ -127,9 +131,9 @@ def deployed_images(node: DeployNode, project: Project) -> dict[str, tuple[str, 
 
 def _target_image_name(project: Project, service: str, registry: str) -> str:
     """Return the name of a service's image, with any registry from the compose file replaced by the cluster's."""
-    found = parse_reference(built_image_name(project, service)).with_default_tag()
-    path = found.path.removeprefix("library/") if found.domain == DEFAULT_DOMAIN else found.path
-    return f"{registry}/{path}:{found.tag}" if registry else f"{path}:{found.tag}"
+    ref = parse_reference(built_image_name(project, service)).with_default_tag()
+    path = ref.path.removeprefix("library/") if ref.domain == DEFAULT_DOMAIN else ref.path
+    return f"{registry}/{path}:{ref.tag}" if registry else f"{path}:{ref.tag}"
 
 
 @contextmanager
@@ -152,15 +156,15 @@ def _reporting_build_errors(project: Project, service: str) -> Iterator[None]:
         ) from None
 
 
-def _build_image(client: Client, build: ServiceBuild, image: str, board: BuildDisplay) -> str:
+def _build_image(client: Client, build: ServiceBuild, image: str, display: BuildDisplay) -> str:
     """Build one image and return its ID."""
     id = ""
     with stream_build(client, build.query | {"t": [image, *build.query["t"]]}, build.sources) as events:
-        for document in events:
-            if document.get("error"):
-                raise CliError(str(document["error"]), EXIT_BUILD_FAILED)
-            id = (document.get("aux") or {}).get("ID") or id
-            board.handle_event(document)
+        for event in events:
+            if event.get("error"):
+                raise CliError(str(event["error"]), EXIT_BUILD_FAILED)
+            id = (event.get("aux") or {}).get("ID") or id
+            display.handle_event(event)
     return id
 
 
@@ -205,12 +209,12 @@ class _OneLineBuildDisplay(BuildDisplay):
         self._lines, self._service = lines, service
         lines.set_status(service, "building", "yellow")
 
-    def on_step_start(self, work: StepProgress) -> None:
-        self._lines.set_status(self._service, f"building {work.name}", "yellow", passing=True)
+    def on_step_start(self, step: StepProgress) -> None:
+        self._lines.set_status(self._service, f"building {step.name}", "yellow", passing=True)
 
-    def on_step_end(self, work: StepProgress, failure: str) -> None:
+    def on_step_end(self, step: StepProgress, failure: str) -> None:
         if failure:
-            self._lines.print_above("\n".join(["------", f" > {work.name}:", *work.lines, "------"]))
+            self._lines.print_above("\n".join(["------", f" > {step.name}:", *step.lines, "------"]))
 
     def on_message(self, text: str) -> None: ...
 

@@ -25,52 +25,57 @@ class StackLogs:
         self._stack = stack
         self._since = since
 
-    def follow(self, watch: DeploymentMonitor, *, restarts: bool = False) -> None:
+    def follow(self, monitor: DeploymentMonitor, *, restarts: bool = False) -> None:
         """Stream logs until the stack is removed or has nothing left to run. Service failures are reported between the lines.
 
         With `restarts`, keep streaming after all tasks have exited, because they may be restarted.
         """
-        begin = watch.poll_health()
-        told, goes_on = {name: state.failure for name, state in begin.items()}, restarts or not _have_all_ended(begin)
+        initial = monitor.poll_health()
+        reported, follow = (
+            {name: state.failure for name, state in initial.items()},
+            restarts or not _have_all_ended(initial),
+        )
         readers = []
-        found = self._client.get("/services", filters={"label": [f"{STACK_LABEL}={self._stack}"]})
-        services = [service for service in found if service["Spec"]["Name"].removeprefix(f"{self._stack}_") in told]
-        naming = ComposeLogPrefixer(self._client, services)
+        listed = self._client.get("/services", filters={"label": [f"{STACK_LABEL}={self._stack}"]})
+        services = [
+            service for service in listed if service["Spec"]["Name"].removeprefix(f"{self._stack}_") in reported
+        ]
+        prefixer = ComposeLogPrefixer(self._client, services)
         for service in services:
             readers.append(
-                threading.Thread(target=self._stream_service_logs, args=(service, naming, goes_on), daemon=True)
+                threading.Thread(target=self._stream_service_logs, args=(service, prefixer, follow), daemon=True)
             )
             readers[-1].start()
-        if not goes_on:
+        if not follow:
             for reader in readers:
                 reader.join()
             return
-        while states := watch.poll_health():
+        while states := monitor.poll_health():
             for name, state in states.items():
-                if state.failure and state.failure != told.get(name):
+                if state.failure and state.failure != reported.get(name):
                     _print_status(f"service {name}: {state.failure}")
-                told[name] = state.failure
+                reported[name] = state.failure
             if not restarts and _have_all_ended(states):
                 break
             time.sleep(max(STACK_POLL_INTERVAL, 1))
         time.sleep(STACK_POLL_INTERVAL)  # let the last lines arrive
 
-    def follow_in_background(self, watch: DeploymentMonitor) -> None:
+    def follow_in_background(self, monitor: DeploymentMonitor) -> None:
         """Stream logs in a daemon thread until the process exits."""
-        threading.Thread(target=self._follow_reporting_errors, args=(watch,), daemon=True).start()
+        threading.Thread(target=self._follow_reporting_errors, args=(monitor,), daemon=True).start()
 
-    def _follow_reporting_errors(self, watch: DeploymentMonitor) -> None:
+    def _follow_reporting_errors(self, monitor: DeploymentMonitor) -> None:
         try:
-            self.follow(watch, restarts=True)
+            self.follow(monitor, restarts=True)
         except CliError as error:
             _print_status(f"the logs broke off: {error.message}")
 
-    def _stream_service_logs(self, service: Service, naming: LogPrefixer, goes_on: bool) -> None:
+    def _stream_service_logs(self, service: Service, prefixer: LogPrefixer, follow: bool) -> None:
         tty = bool((service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}).get("TTY"))
-        query = {"follow": goes_on, "stdout": True, "stderr": True, "details": True, "since": f"{self._since:.3f}"}
+        query = {"follow": follow, "stdout": True, "stderr": True, "details": True, "since": f"{self._since:.3f}"}
         try:
             stream_logs(
-                self._client, object_path("services", service["ID"], "logs"), query, naming, details=False, tty=tty
+                self._client, object_path("services", service["ID"], "logs"), query, prefixer, details=False, tty=tty
             )
         except CliError as error:
             _print_status(f"the logs of {compose_service_name(service)} broke off: {error.message}")
@@ -91,13 +96,13 @@ class ComposeLogPrefixer(LogPrefixer):
 
     def prefix(self, details: dict[str, str]) -> str:
         service = details.get(f"{SWARM_DETAIL_PREFIX}service.id", "")
-        full = self._names.service_name(service)
-        slot = self._task_name(details, details.get(f"{SWARM_DETAIL_PREFIX}task.id", "")).removeprefix(full)
+        full_name = self._names.service_name(service)
+        slot = self._task_name(details, details.get(f"{SWARM_DETAIL_PREFIX}task.id", "")).removeprefix(full_name)
         if slot == f".{(node := details.get(f'{SWARM_DETAIL_PREFIX}node.id', ''))}":
             slot = f".{self._names.node_name(node)}"
-        head = self.pad(self._short_names.get(service, full) + slot) + " |"
-        colour = self._colors.setdefault(service, COLOR_PALETTE[len(self._colors) % len(COLOR_PALETTE)])
-        return (colorize(head, colour) if should_use_color() else head) + " "
+        head = self.pad(self._short_names.get(service, full_name) + slot) + " |"
+        color = self._colors.setdefault(service, COLOR_PALETTE[len(self._colors) % len(COLOR_PALETTE)])
+        return (colorize(head, color) if should_use_color() else head) + " "
 
 
 def _have_all_ended(states: Mapping[str, ServiceHealth]) -> bool:

@@ -41,45 +41,49 @@ class DeploymentMonitor:
 
     def poll_health(self) -> dict[str, ServiceHealth]:
         """Return each service's health by short name. A rollback counts as a failure only if this deployment changed the service."""
-        found = {}
-        for service, now in fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"]):
+        states = {}
+        for service, health in fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"]):
             name, update = service["Spec"]["Name"], service.get("UpdateStatus") or {}
             if name in self._changed_services and update.get("State", "").startswith("rollback"):
-                now = now._replace(state="failed", why=summarize_update_failure(update["Message"]))
-            if name in self._services_with_new_tasks and now.is_healthy and not self._is_stable(service, now):
-                now = now._replace(state="changing", why="watched for a moment")
-            elif not now.is_healthy:
+                health = health._replace(state="failed", why=summarize_update_failure(update["Message"]))
+            if name in self._services_with_new_tasks and health.is_healthy and not self._is_stable(service, health):
+                health = health._replace(state="changing", why="watched for a moment")
+            elif not health.is_healthy:
                 self._healthy_since.pop(name, None)
             if name in self._planned_services:
-                found[name.removeprefix(f"{self._stack}_")] = now
-        return dict(sorted(found.items()))
+                states[name.removeprefix(f"{self._stack}_")] = health
+        return dict(sorted(states.items()))
 
-    def _is_stable(self, service: Service, now: ServiceHealth) -> bool:
+    def _is_stable(self, service: Service, health: ServiceHealth) -> bool:
         since = self._healthy_since.setdefault(service["Spec"]["Name"], time.monotonic())
-        return time.monotonic() - since >= min(monitor_period(service, now), self._max_monitor_period)
+        return time.monotonic() - since >= min(monitor_period(service, health), self._max_monitor_period)
 
     def wait_until_converged(self, lines: StatusLines, *, limit: float = 0, strict: bool = False) -> bool:
         """Wait until all services converge, one fails, or `limit` seconds pass. Return whether they converged.
 
         With `strict`, raise CliError instead of returning False.
         """
-        begun = time.monotonic()
+        started_at = time.monotonic()
         while True:
-            found = self.poll_health()
-            failures = {name: one.failure for name, one in found.items() if one.failure}
-            failures |= dict.fromkeys(sorted(self._expected_services - found.keys()), "somebody removed it meanwhile")
-            for name, one in found.items():
-                lines.set_status(name, *self._status_line(name, one, strict=strict))
-            settled = not failures and all(one.is_healthy for one in found.values())
-            if settled or failures or (limit and time.monotonic() - begun > limit):
+            states = self.poll_health()
+            failures = {name: health.failure for name, health in states.items() if health.failure}
+            failures |= dict.fromkeys(sorted(self._expected_services - states.keys()), "somebody removed it meanwhile")
+            for name, health in states.items():
+                lines.set_status(name, *self._status_line(name, health, strict=strict))
+            converged = not failures and all(health.is_healthy for health in states.values())
+            if converged or failures or (limit and time.monotonic() - started_at > limit):
                 lines.finish()
                 break
             time.sleep(STACK_POLL_INTERVAL)
-        if strict and not settled:
-            late = [f"service {name}: {one.why or one.summary}" for name, one in found.items() if not one.is_healthy]
-            told = [f"service {name}: {failure}" for name, failure in failures.items()]
-            raise CliError("\n".join(told or [f"not as wanted after {limit:g} s:", *late]))
-        return settled
+        if strict and not converged:
+            pending = [
+                f"service {name}: {health.why or health.summary}"
+                for name, health in states.items()
+                if not health.is_healthy
+            ]
+            errors = [f"service {name}: {failure}" for name, failure in failures.items()]
+            raise CliError("\n".join(errors or [f"not as wanted after {limit:g} s:", *pending]))
+        return converged
 
     def wait_until_started(self, lines: StatusLines) -> None:
         """Wait until all containers have started, like `docker compose up -d`. Raises CliError if one cannot start.
@@ -87,17 +91,17 @@ class DeploymentMonitor:
         A persistent problem, such as a missing node, is reported instead of waited for.
         """
         while True:
-            found = {name: one for name, one in self.poll_health().items() if not one.started}
-            for name, one in found.items():
-                text, colour = self._status_line(name, one, strict=True)
-                lines.set_status(name, text, colour, passing=self._status_age(name) < STATUS_REPORT_INTERVAL)
-            failures = [f"service {name}: {one.failure}" for name, one in found.items() if one.failure]
-            lasting = [
+            pending = {name: health for name, health in self.poll_health().items() if not health.started}
+            for name, health in pending.items():
+                text, color = self._status_line(name, health, strict=True)
+                lines.set_status(name, text, color, passing=self._status_age(name) < STATUS_REPORT_INTERVAL)
+            failures = [f"service {name}: {health.failure}" for name, health in pending.items() if health.failure]
+            stuck = [
                 name
-                for name, one in found.items()
-                if one.state == "troubled" and self._status_age(name) >= STATUS_REPORT_INTERVAL
+                for name, health in pending.items()
+                if health.state == "troubled" and self._status_age(name) >= STATUS_REPORT_INTERVAL
             ]
-            if failures or len(lasting) == len(found):
+            if failures or len(stuck) == len(pending):
                 break
             time.sleep(STACK_POLL_INTERVAL)
         lines.finish()
@@ -108,17 +112,17 @@ class DeploymentMonitor:
         """Return the seconds since the service's status last changed."""
         return time.monotonic() - self._last_status.get(name, ("", time.monotonic()))[1]
 
-    def _status_line(self, name: str, now: ServiceHealth, *, strict: bool) -> tuple[str, str]:
+    def _status_line(self, name: str, health: ServiceHealth, *, strict: bool) -> tuple[str, str]:
         """Return a service's status text and color. With `strict`, omit the failure reason, which the raised error contains."""
-        if now.failure:
-            return now._replace(why="").summary if strict else now.failure, "red"
-        if now.is_healthy:
-            return now.summary, "green"
-        if self._last_status.get(name, ("",))[0] != now.summary:
-            self._last_status[name] = now.summary, time.monotonic()
-        passed = self._status_age(name)
-        return now.summary + (
-            f", for {humanize_duration(passed // STATUS_REPORT_INTERVAL * STATUS_REPORT_INTERVAL)}"
-            if passed >= STATUS_REPORT_INTERVAL
+        if health.failure:
+            return health._replace(why="").summary if strict else health.failure, "red"
+        if health.is_healthy:
+            return health.summary, "green"
+        if self._last_status.get(name, ("",))[0] != health.summary:
+            self._last_status[name] = health.summary, time.monotonic()
+        elapsed = self._status_age(name)
+        return health.summary + (
+            f", for {humanize_duration(elapsed // STATUS_REPORT_INTERVAL * STATUS_REPORT_INTERVAL)}"
+            if elapsed >= STATUS_REPORT_INTERVAL
             else ""
         ), "yellow"

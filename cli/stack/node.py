@@ -17,8 +17,8 @@ class DeployNode:
 
     @cached_property
     def _info(self) -> dict[str, Any]:
-        found: dict[str, Any] = self.client.get("/info")
-        return found
+        info: dict[str, Any] = self.client.get("/info")
+        return info
 
     @property
     def registry(self) -> str:

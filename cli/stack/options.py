@@ -49,5 +49,5 @@ service_options = option_group(
 
 def project_options_from(options: dict[str, Any]) -> ProjectOptions:
     """Build ProjectOptions from a command's parsed parameters."""
-    words = (options["files"], options["project"], options["env_files"], options["profiles"])
-    return ProjectOptions(*words, options.get("names", ()), options.get("scales", ()))
+    selectors = (options["files"], options["project"], options["env_files"], options["profiles"])
+    return ProjectOptions(*selectors, options.get("names", ()), options.get("scales", ()))

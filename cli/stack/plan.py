@@ -23,12 +23,12 @@ def format_plan(plan: Plan) -> list[str]:
     steps = [(_display_action(step), step) for step in plan["Steps"] if _display_action(step) in _ACTION_MARKERS]
     if not steps:
         return [f"Nothing changes: {plan['Name']} is as the file says"]
-    ordered = sorted(steps, key=lambda found: found[1]["Kind"] == "service")
+    ordered = sorted(steps, key=lambda pair: pair[1]["Kind"] == "service")
     counts = Counter(action for action, _ in steps)
-    told = ", ".join(f"{counts[action]} {words}" for action, words in _ACTION_SUMMARIES.items() if counts[action])
+    summary = ", ".join(f"{counts[action]} {label}" for action, label in _ACTION_SUMMARIES.items() if counts[action])
     restarts = sum(step.get("Restarts", 0) for action, step in steps if action != _RERUN)
     return [line for action, step in ordered for line in _format_step(action, step)] + [
-        f"{told}; {restarts or 'no'} running task{'' if restarts == 1 else 's'} restart{'s' if restarts == 1 else ''}"
+        f"{summary}; {restarts or 'no'} running task{'' if restarts == 1 else 's'} restart{'s' if restarts == 1 else ''}"
     ]
 
 
@@ -37,9 +37,9 @@ def _display_action(step: Step) -> str:
 
 
 def _format_step(action: str, step: Step) -> Iterator[str]:
-    mark, colour = _ACTION_MARKERS[action]
+    mark, color = _ACTION_MARKERS[action]
     head = f"{mark} {step['Kind']} {escape_controls(step['Name'])}"
-    yield colorize(head, colour) if should_use_color() else head
+    yield colorize(head, color) if should_use_color() else head
     fields = step.get("Shown") or step.get("Fields") or []
     if action == "create" and "Shown" not in step:  # from an older manager
         fields = [field for field in fields if field["Name"] in ("image", "deploy.replicas")]
@@ -53,17 +53,17 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
         first = f", {step['First']} of them first" if step.get("First") else ""
         why = f"restart{'s' if restarts == 1 else ''}{first}: {', '.join(map(escape_controls, step.get('Why') or []))}"
         yield f"    {tasks} {'ended, and will run again' if action == _RERUN else why}"
-    if trouble := step.get("Trouble"):
-        yield f"    {colorize(trouble, 'red') if should_use_color() else trouble}"
+    if error := step.get("Trouble"):
+        yield f"    {colorize(error, 'red') if should_use_color() else error}"
 
 
 def _format_value(text: str) -> str:
     """Truncate a value for display. Pinned images keep their name and a digest prefix, since they differ at the end."""
-    shown = escape_controls(text.replace("\n", " "))
-    name, at, digest = shown.partition("@sha256:")
+    escaped = escape_controls(text.replace("\n", " "))
+    name, at, digest = escaped.partition("@sha256:")
     if at:
         return f"{name}@{digest[:12]}"
-    return (shown if len(shown) <= _MAX_VALUE_LENGTH else f"{shown[:_MAX_VALUE_LENGTH]}…") or "none"
+    return (escaped if len(escaped) <= _MAX_VALUE_LENGTH else f"{escaped[:_MAX_VALUE_LENGTH]}…") or "none"
 
 
 def print_plan_notes(plan: Plan) -> None:

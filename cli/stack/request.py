@@ -44,40 +44,40 @@ def build_deployment(node: DeployNode, project: Project, built: Mapping[str, tup
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         sections = normalize_project(project.compose, node.local_node)
         files = read_contents(project.compose, project.only)
-    meant = project.only or sections["services"]
+    selected = project.only or sections["services"]
     shared = {name: built[builder] for name, builder in find_image_builders(project).items() if builder in built}
     built = {**built, **shared}
 
     def prepare_services(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
         return {
-            name: _prepare_service(service, built.get(name) if name in meant else (service.get("image") or name, ""))
+            name: _prepare_service(service, built.get(name) if name in selected else (service.get("image") or name, ""))
             for name, service in services.items()
         }
 
     images = {name: {"Digest": digest} for name, (_, digest) in built.items()}
-    before = prepare_services(legacy_services(project.compose, sections, node.local_node))
-    project_sent = {**sections, "services": prepare_services(sections["services"])}
+    legacy = prepare_services(legacy_services(project.compose, sections, node.local_node))
+    prepared = {**sections, "services": prepare_services(sections["services"])}
     only, inactive = [*project.only], [*project.inactive]
-    return encode_deployment(project_sent, files, Images=images, Only=only, Before=before, Inactive=inactive)
+    return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive)
 
 
 def _prepare_service(service: dict[str, Any], built: tuple[str, str] | None) -> dict[str, Any]:
     """Drop the keys that the client handles, and substitute the built image."""
-    sent = {key: value for key, value in service.items() if key not in ("build", "develop", "profiles")}
-    return sent | ({"image": built[0]} if built else {})
+    stripped = {key: value for key, value in service.items() if key not in ("build", "develop", "profiles")}
+    return stripped | ({"image": built[0]} if built else {})
 
 
-def encode_deployment(project: Sections, files: Contents, **more: Any) -> DeploymentBody:
-    """Encode a project and its files as a request body, with the extra fields in `more`.
+def encode_deployment(project: Sections, files: Contents, **extra: Any) -> DeploymentBody:
+    """Encode a project and its files as a request body, with the extra fields in `extra`.
 
     The daemon resolves digests and credentials for services that are not listed in Images and Accounts.
     """
-    held = {
+    contents = {
         f"{section}.{name}": base64.b64encode(data).decode()
-        for section, found in files.items()
-        for name, data in found.items()
+        for section, entries in files.items()
+        for name, data in entries.items()
     }
-    return {"Project": project, "Contents": held, **more}
+    return {"Project": project, "Contents": contents, **extra}
 
 
 def complete_deployment(node: DeployNode, name: str, body: DeploymentBody) -> tuple[DeploymentBody, dict[str, str]]:
@@ -93,14 +93,14 @@ def _adapt_for_older_daemon(
     client: Client, name: str, body: DeploymentBody, images: Mapping[str, str]
 ) -> DeploymentBody:
     """Adapt a deployment for the previous release, which resolves no digests and accepts a stack without revisions only as a whole."""
-    found = {
+    pins = {
         key: resolve_image_digest(client, image) for key, image in images.items() if key not in body["Images"] and image
     }
-    accounts = {key: image_auth_headers(image)["X-Registry-Auth"] for key, image in images.items()} | body["Accounts"]
+    auths = {key: image_auth_headers(image)["X-Registry-Auth"] for key, image in images.items()} | body["Accounts"]
     services = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     others = {service["Spec"]["Name"] for service in services} - {f"{name}_{key}" for key in images}
     only = body["Only"] if others or len(body["Only"]) < len(images) else []
-    return {**body, "Images": found | body["Images"], "Accounts": accounts, "Only": only}
+    return {**body, "Images": pins | body["Images"], "Accounts": auths, "Only": only}
 
 
 def send_deployment(
@@ -122,14 +122,14 @@ def send_deployment(
             raise CliError(
                 "this daemon knows no stacks: it is not Shoal's, or of an earlier release, to be upgraded first"
             ) from None
-        faults = error.response_body.get("Faults") if isinstance(error.response_body, dict) else None
-        if not faults:
+        errors = error.response_body.get("Faults") if isinstance(error.response_body, dict) else None
+        if not errors:
             raise
-        raise_compose_errors([_parse_compose_error(fault) for fault in faults], project.compose, exit_code)
+        raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code)
         raise
     return plan
 
 
-def _parse_compose_error(told: dict[str, str]) -> ComposeError:
-    place, _, sentence = told["Message"].partition(": ")
-    return ComposeError(place, sentence, at=told["Where"])
+def _parse_compose_error(entry: dict[str, str]) -> ComposeError:
+    path, _, message = entry["Message"].partition(": ")
+    return ComposeError(path, message, at=entry["Where"])

@@ -9,8 +9,8 @@ from common.text.image_reference import parse_reference
 
 def built_image_name(project: Project, service: str) -> str:
     """Return the name that the compose file gives to the image of a service with `build`."""
-    given = project.compose["services"][service].get("image") or f"{project.name}-{service}".lower()
-    return str(given).partition("@")[0]
+    image = project.compose["services"][service].get("image") or f"{project.name}-{service}".lower()
+    return str(image).partition("@")[0]
 
 
 def find_image_builders(project: Project) -> dict[str, str]:

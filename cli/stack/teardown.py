@@ -17,29 +17,29 @@ VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be remo
 
 def remove_stack(client: Client, name: str, *, volumes: bool = False) -> None:
     """Remove a stack and show the progress. Raises ApiError if it does not exist."""
-    found = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-    names = {service["ID"]: service["Spec"]["Name"] for service in found}  # by ID, since the names may be reused
+    listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
+    names = {service["ID"]: service["Spec"]["Name"] for service in listed}  # by ID, since the names may be reused
     steps = client.delete(stack_path(name), volumes=volumes or None)["Steps"]
     services = [step["Name"] for step in steps if step["Kind"] == "service"]
     lines = StatusLines(f"{step['Kind']} {step['Name']}" for step in steps)
     while services:
         tasks = client.get("/tasks", filters={"label": [f"{STACK_LABEL}={name}"]})
-        left = {names[task["ServiceID"]] for task in tasks if task["ServiceID"] in names}
+        remaining = {names[task["ServiceID"]] for task in tasks if task["ServiceID"] in names}
         for service in services:
-            stopping = service in left
+            stopping = service in remaining
             lines.set_status(
                 f"service {service}", "stopping" if stopping else "removed", "yellow" if stopping else "green"
             )
-        services = [service for service in services if service in left]
+        services = [service for service in services if service in remaining]
         time.sleep(STACK_POLL_INTERVAL if services else 0)
     for step in steps:
         if step["Kind"] not in ("service", "volume"):  # in use until the services stopped
             lines.set_status(f"{step['Kind']} {step['Name']}", "removed", "green")
     for step in steps:
         if step["Kind"] == "volume":
-            gone = _wait_for_volume_removal(client, step["Name"])
-            told = ("removed", "green") if gone else ("goes when no container uses it any more", "yellow")
-            lines.set_status(f"volume {step['Name']}", *told)
+            removed = _wait_for_volume_removal(client, step["Name"])
+            status = ("removed", "green") if removed else ("goes when no container uses it any more", "yellow")
+            lines.set_status(f"volume {step['Name']}", *status)
     lines.finish()
 
 
@@ -48,8 +48,8 @@ def _wait_for_volume_removal(client: Client, volume: str) -> bool:
 
     Other nodes remove it too; those that are down do so when they return.
     """
-    end = time.monotonic() + VOLUME_REMOVAL_TIMEOUT
-    while time.monotonic() < end:
+    deadline = time.monotonic() + VOLUME_REMOVAL_TIMEOUT
+    while time.monotonic() < deadline:
         try:
             client.get(object_path("volumes", volume))
         except ApiError:

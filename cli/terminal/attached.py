@@ -28,9 +28,9 @@ def run_attached(
 
     With a TTY, `resize(rows, columns)` is called initially and whenever the window size changes.
     """
-    watch = DetachKeyDetector(parse_detach_keys(streams.keys or DEFAULT_DETACH_KEYS))
+    detector = DetachKeyDetector(parse_detach_keys(streams.keys or DEFAULT_DETACH_KEYS))
     stdin = sys.stdin.fileno() if streams.stdin and not sys.stdin.closed else None
-    pump = StreamPump(connection, stdin=stdin, multiplexed=not streams.tty, typed=watch.feed)
+    pump = StreamPump(connection, stdin=stdin, multiplexed=not streams.tty, typed=detector.feed)
     if not streams.tty:
         pump.run()
         return False
@@ -38,7 +38,7 @@ def run_attached(
 
     with forward_window_size(resize), raw_mode(stdin):
         pump.run()
-    return watch.matched
+    return detector.matched
 
 
 def parse_detach_keys(text: str) -> bytes:

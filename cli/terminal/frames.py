@@ -48,7 +48,6 @@ class FrameDecoder:
 
 
 def write_all(fd: int, data: bytes) -> None:
-    """Write all of `data` to a file descriptor."""
     view = memoryview(data)
     while view:
         view = view[os.write(fd, view) :]
@@ -56,9 +55,9 @@ def write_all(fd: int, data: bytes) -> None:
 
 def copy_frames(chunks: Iterable[bytes]) -> None:
     """Write a multiplexed stream to this process's stdout and stderr."""
-    splitter = FrameDecoder()
+    decoder = FrameDecoder()
     for chunk in chunks:
-        for stream, payload in splitter.feed(chunk):
+        for stream, payload in decoder.feed(chunk):
             write_frame(stream, payload)
 
 

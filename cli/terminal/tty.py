@@ -18,8 +18,8 @@ def console_size() -> tuple[int, int]:
     """Return the terminal's (rows, columns), or (0, 0) if there is no terminal."""
     for fd in (1, 0, 2):
         try:
-            found = os.get_terminal_size(fd)
+            size = os.get_terminal_size(fd)
         except OSError:
             continue
-        return found.lines, found.columns
+        return size.lines, size.columns
     return 0, 0

@@ -70,16 +70,16 @@ def find_browser_owner() -> BrowserOwner:
 
 def find_browser_stores(owner: BrowserOwner) -> Iterator[BrowserTrustStore]:
     """Yield every existing NSS database, and the one that an installed Chromium would create on its first start."""
-    found = [
-        BrowserTrustStore(name, folder, owner)
-        for name, places in _NSS_DB_GLOBS.items()
-        for place in places
-        for folder in sorted(owner.home.glob(place))
-        if (folder / _CERT_DB_FILE).exists()
+    stores = [
+        BrowserTrustStore(name, directory, owner)
+        for name, patterns in _NSS_DB_GLOBS.items()
+        for pattern in patterns
+        for directory in sorted(owner.home.glob(pattern))
+        if (directory / _CERT_DB_FILE).exists()
     ]
-    if not any(browser.name == CHROMIUM for browser in found) and any(map(shutil.which, _CHROMIUM_EXECUTABLES)):
+    if not any(browser.name == CHROMIUM for browser in stores) and any(map(shutil.which, _CHROMIUM_EXECUTABLES)):
         yield BrowserTrustStore(CHROMIUM, owner.home / _CHROMIUM_DEFAULT_DB, owner)
-    yield from found
+    yield from stores
 
 
 class BrowserTrustStore:
@@ -91,11 +91,11 @@ class BrowserTrustStore:
         try:
             if not (self._directory / _CERT_DB_FILE).exists():
                 self._certutil("-N", "--empty-password")
-            there = name in self._installed_names()
+            installed = name in self._installed_names()
             self._certutil("-A", "-a", "-n", name, "-t", "C,,", given=pem)  # also restores revoked trust
         except _CommandError as error:
             return self._result(trouble=str(error))
-        return self._result(ALREADY_PRESENT if there else ADDED)
+        return self._result(ALREADY_PRESENT if installed else ADDED)
 
     def remove(self) -> TrustResult:
         try:
@@ -110,19 +110,19 @@ class BrowserTrustStore:
         """Return the names of the certificates that Shoal added, from the first column of `certutil -L`."""
         return [line.split()[0] for line in self._certutil("-L").splitlines() if line.startswith(CERT_NAME_PREFIX)]
 
-    def _certutil(self, *words: str, given: str = "") -> str:
+    def _certutil(self, *args: str, given: str = "") -> str:
         if not shutil.which("certutil"):
             raise _CommandError(CERTUTIL_MISSING_MESSAGE)
         if not self._directory.exists():
             self._run("mkdir", "-p", "-m", "700", str(self._directory))
-        return self._run("certutil", *words, "-d", f"sql:{self._directory}", given=given)
+        return self._run("certutil", *args, "-d", f"sql:{self._directory}", given=given)
 
-    def _run(self, *words: str, given: str = "") -> str:
+    def _run(self, *args: str, given: str = "") -> str:
         """Run a command in a new session, without a terminal, so that certutil cannot block on a password prompt."""
         user, group = self._owner.ids or (None, None)
         try:
-            done = subprocess.run(
-                words,
+            result = subprocess.run(
+                args,
                 input=given,
                 capture_output=True,
                 text=True,
@@ -137,16 +137,16 @@ class BrowserTrustStore:
             )
         except (OSError, subprocess.TimeoutExpired) as error:
             raise _CommandError(str(error)) from None
-        if "SEC_ERROR_BAD_PASSWORD" in done.stderr:
+        if "SEC_ERROR_BAD_PASSWORD" in result.stderr:
             raise _CommandError(
                 "it has a password: import the file of `shoal web trust --print` in the browser's settings"
             )
-        if done.returncode:
-            raise _CommandError(done.stderr.strip().rpartition("\n")[2] or f"{words[0]} failed")
-        return done.stdout
+        if result.returncode:
+            raise _CommandError(result.stderr.strip().rpartition("\n")[2] or f"{args[0]} failed")
+        return result.stdout
 
-    def _result(self, done: str = "", trouble: str = "") -> TrustResult:
-        return TrustResult(self.name, str(self._directory), done, trouble)
+    def _result(self, status: str = "", trouble: str = "") -> TrustResult:
+        return TrustResult(self.name, str(self._directory), status, trouble)
 
 
 class _CommandError(Exception):

@@ -35,9 +35,9 @@ _COMMAND_TIMEOUT = 120  # seconds
 def find_system_store(root: Path = Path("/")) -> SystemTrustStore | None:
     """Return the system trust store, or None if no known layout is installed."""
     path = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"  # non-root users often lack these two
-    for folder, ending, name in _STORE_LAYOUTS:
-        if (root / folder).is_dir() and (command := shutil.which(name, path=path)):
-            return SystemTrustStore(root / folder, ending, command)
+    for directory, extension, name in _STORE_LAYOUTS:
+        if (root / directory).is_dir() and (command := shutil.which(name, path=path)):
+            return SystemTrustStore(root / directory, extension, command)
     return None
 
 
@@ -59,7 +59,7 @@ class SystemTrustStore:
         fresh = ["--fresh"] if self._command.endswith("certificates") else []
         return self._apply_change(REMOVED, lambda: _remove_files(files), *fresh) if files else self._result(NOT_PRESENT)
 
-    def _apply_change(self, done: str, change: Callable[[], None], *flags: str) -> TrustResult:
+    def _apply_change(self, status: str, change: Callable[[], None], *flags: str) -> TrustResult:
         if not os.access(self._directory, os.W_OK):
             return self._result(trouble="only root may change it: run this command once more with sudo")
         try:
@@ -67,14 +67,14 @@ class SystemTrustStore:
             command = [self._command, *flags]
             subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=True, timeout=_COMMAND_TIMEOUT)
         except subprocess.CalledProcessError as error:
-            said = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            return self._result(trouble=f"{self._command} failed: {said or f'exit code {error.returncode}'}")
+            reason = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            return self._result(trouble=f"{self._command} failed: {reason or f'exit code {error.returncode}'}")
         except (OSError, subprocess.TimeoutExpired) as error:
             return self._result(trouble=str(error))
-        return self._result(done)
+        return self._result(status)
 
-    def _result(self, done: str = "", trouble: str = "") -> TrustResult:
-        return TrustResult(STORE_NAME, str(self._directory), done, trouble)
+    def _result(self, status: str = "", trouble: str = "") -> TrustResult:
+        return TrustResult(STORE_NAME, str(self._directory), status, trouble)
 
 
 def _write_certificate(file: Path, pem: str) -> None:

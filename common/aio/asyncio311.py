@@ -28,12 +28,12 @@ class Timeout(asyncio.Timeout):  # type: ignore[misc] # final only for type chec
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await super().__aexit__(kind, error, trace)
+        await super().__aexit__(exc_type, error, trace)
         if (
             self.expired()
-            and kind is asyncio.CancelledError
+            and exc_type is asyncio.CancelledError
             and _pending_cancellations() <= self._cancellations_at_entry
         ):
             raise TimeoutError from error

@@ -18,13 +18,13 @@ class Backoff:
 
     def next_delay(self) -> float:
         """Return the current delay and increase it for the next retry."""
-        due, self.delay = self.delay, min(self.delay * self._factor, self._max_delay)
-        return due
+        delay, self.delay = self.delay, min(self.delay * self._factor, self._max_delay)
+        return delay
 
     def reset(self) -> None:
         self.delay = self._initial_delay
 
 
-def backoff_delay(times: int, first: T, longest: T) -> T:
-    """Return `first` doubled `times` times, capped at `longest`. If `first` already exceeds the cap, return it unchanged."""
-    return min(first * 2 ** min(times, 16), max(first, longest))
+def backoff_delay(times: int, initial: T, maximum: T) -> T:
+    """Return `initial` doubled `times` times, capped at `maximum`. If `initial` already exceeds the cap, return it unchanged."""
+    return min(initial * 2 ** min(times, 16), max(initial, maximum))

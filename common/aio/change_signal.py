@@ -16,6 +16,6 @@ class ChangeSignal:
         self._next_change.set()
         self._next_change = asyncio.Event()
 
-    async def wait_until(self, holds: Callable[[], bool]) -> None:
-        while not holds():
+    async def wait_until(self, predicate: Callable[[], bool]) -> None:
+        while not predicate():
             await self._next_change.wait()

@@ -12,14 +12,14 @@ T = TypeVar("T")
 
 def run_in_daemon_thread(work: Callable[[], T], name: str) -> Future[T]:
     """Run `work` in a new daemon thread and return its future. The future cannot be canceled, so waiters do not affect each other."""
-    answer: Future[T] = Future()
-    answer.set_running_or_notify_cancel()
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()
 
     def run() -> None:
         try:
-            answer.set_result(work())
+            future.set_result(work())
         except Exception as error:  # noqa: BLE001 (whoever waits gets it)
-            answer.set_exception(error)
+            future.set_exception(error)
 
     Thread(target=run, name=name, daemon=True).start()
-    return answer
+    return future

@@ -17,15 +17,15 @@ class Rendezvous(Generic[T]):
         self._new_offer = asyncio.Event()  # replaced after each offer
 
     @contextmanager
-    def offer(self, name: Hashable, offered: T) -> Iterator[None]:
+    def offer(self, name: Hashable, value: T) -> Iterator[None]:
         """Offer a value until the block exits or it is taken. A newer offer with the same name replaces it."""
-        self._offers[name] = offered
+        self._offers[name] = value
         self._new_offer.set()
         self._new_offer = asyncio.Event()
         try:
             yield
         finally:
-            if self._offers.get(name) is offered:
+            if self._offers.get(name) is value:
                 del self._offers[name]
 
     async def get(self, name: Hashable, *, take: bool = False) -> T:

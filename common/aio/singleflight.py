@@ -16,10 +16,10 @@ class Singleflight:
 
     async def join(self) -> None:
         """Return once a run that started after this call has finished."""
-        number = self._last_started + 1
+        required_run = self._last_started + 1
         async with self._lock:
-            if self._last_finished < number:
+            if self._last_finished < required_run:
                 self._last_started += 1
-                begun = self._last_started
+                run = self._last_started
                 await self._work()
-                self._last_finished = begun
+                self._last_finished = run

@@ -22,13 +22,13 @@ async def supervise(name: str, work: Callable[[], Awaitable[None]]) -> None:
     """
     clock, backoff = asyncio.get_running_loop().time, Backoff(*_RETRY_DELAYS)
     while True:
-        began, why = clock(), ""
+        started_at, reason = clock(), ""
         try:
             await work()
             return
         except* (ShoalError, OSError) as errors:
-            why = "; ".join(str(error) or type(error).__name__ for error in leaf_exceptions(errors))
-        if clock() - began > _BACKOFF_RESET_AFTER:
+            reason = "; ".join(str(error) or type(error).__name__ for error in leaf_exceptions(errors))
+        if clock() - started_at > _BACKOFF_RESET_AFTER:
             backoff.reset()
-        log.warning("background work failed, trying again", work=name, error=why, seconds=backoff.delay)
+        log.warning("background work failed, trying again", work=name, error=reason, seconds=backoff.delay)
         await asyncio.sleep(backoff.next_delay())

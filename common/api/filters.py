@@ -19,12 +19,12 @@ class Filters:
     """Holds parsed filters. `values(name)` is empty for a filter that was not given."""
 
     def __init__(self, values: Mapping[str, Collection[str]] | None = None) -> None:
-        self._values = {name: tuple(given) for name, given in (values or {}).items()}
+        self._values = {name: tuple(items) for name, items in (values or {}).items()}
         self._expressions: dict[str, RegexSet] = {}
 
     @classmethod
-    def parse(cls, text: str | None, known: Collection[str]) -> Filters:
-        """Parse the query parameter. Raises InvalidArgument for invalid JSON or a filter that is not in `known`."""
+    def parse(cls, text: str | None, supported: Collection[str]) -> Filters:
+        """Parse the query parameter. Raises InvalidArgument for invalid JSON or a filter that is not in `supported`."""
         if not text:
             return cls()
         try:
@@ -32,8 +32,8 @@ class Filters:
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid filters {text!r}: {error}") from None
         for name in raw:
-            if name not in known:
-                raise InvalidArgument(f"invalid filter {name!r}: known are {', '.join(sorted(known))}")
+            if name not in supported:
+                raise InvalidArgument(f"invalid filter {name!r}: known are {', '.join(sorted(supported))}")
         return cls(
             {n: [key for key, on in v.items() if on] if isinstance(v, dict) else v or () for n, v in raw.items()}
         )
@@ -46,31 +46,31 @@ class Filters:
 
     def flag(self, name: str, default: bool | None = None) -> bool | None:
         """Return the value of a boolean filter such as `dangling`, or `default` if it is absent."""
-        given = self.values(name)
-        if not given:
+        values = self.values(name)
+        if not values:
             return default
-        meant = {_BOOLEANS.get(text.lower()) for text in given}
-        if len(meant) != 1 or None in meant:
-            raise InvalidArgument(f"invalid filter '{name}={','.join(given)}': use true or false")
-        return meant.pop()
+        flags = {_BOOLEANS.get(text.lower()) for text in values}
+        if len(flags) != 1 or None in flags:
+            raise InvalidArgument(f"invalid filter '{name}={','.join(values)}': use true or false")
+        return flags.pop()
 
     def matches_exact(self, name: str, value: str) -> bool:
         """Return whether the filter is absent or one of its values equals `value`."""
-        given = self.values(name)
-        return not given or value in given
+        values = self.values(name)
+        return not values or value in values
 
     def matches_prefix(self, name: str, value: str) -> bool:
         """Return whether the filter is absent or one of its values is a prefix of `value`."""
-        given = self.values(name)
-        return not given or any(value.startswith(text) for text in given)
+        prefixes = self.values(name)
+        return not prefixes or any(value.startswith(text) for text in prefixes)
 
     def matches_regex(self, name: str, *candidates: str) -> bool:
         """Return whether the filter is absent or one of its values, as a regular expression, is found in a candidate."""
-        given = self.values(name)
-        if not given or any(text in given for text in candidates):
+        patterns = self.values(name)
+        if not patterns or any(text in patterns for text in candidates):
             return True
         if name not in self._expressions:
-            self._expressions[name] = RegexSet(given)
+            self._expressions[name] = RegexSet(patterns)
         return any(map(self._expressions[name].matches, candidates))
 
     def matches_labels(self, labels: Mapping[str, str], name: str = "label") -> bool:
@@ -80,6 +80,6 @@ class Filters:
         )
 
 
-def has_label(labels: Mapping[str, str], wanted: str) -> bool:
-    key, equals, value = wanted.partition("=")
+def has_label(labels: Mapping[str, str], selector: str) -> bool:
+    key, equals, value = selector.partition("=")
     return key in labels and (not equals or labels[key] == value)

@@ -28,8 +28,8 @@ T = TypeVar("T")
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 BACKLOG = 4096  # all nodes of a large cluster may connect simultaneously
 MAX_LARGE_BODY = 2 << 30  # bytes; must fit the whole cluster state
+# Limits in bytes. A URL can carry filters, labels and build arguments, and a header the credentials of many registries.
 _HEADER_LIMITS: Mapping[str, Any] = dict.fromkeys(("max_line_size", "max_field_size"), 1 << 20)
-"""A server's limits in bytes: an address may hold filters, labels and a build's arguments, a header many registries' accounts."""
 _ACCEPT_ITERATIONS = 4  # event loop iterations until an accepted connection has a handler
 _DISCONNECT_POLL_INTERVAL = 1.0  # seconds
 _MAX_NAMES, _MAX_NAME_LENGTH = 20, 200  # unknown fields reported, and characters of each
@@ -48,8 +48,8 @@ _encode = msgspec.json.Encoder(order="sorted").encode
 def listen_tcp(host: str, port: int) -> socket.socket:
     """Open a listening TCP socket. `::` also accepts IPv4. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    both = host == "::" and socket.has_dualstack_ipv6()
-    return socket.create_server((host, port), family=family, backlog=BACKLOG, dualstack_ipv6=both)
+    dual_stack = host == "::" and socket.has_dualstack_ipv6()
+    return socket.create_server((host, port), family=family, backlog=BACKLOG, dualstack_ipv6=dual_stack)
 
 
 async def listen_unix(runner: web.BaseRunner, path: Path) -> None:
@@ -61,9 +61,11 @@ async def listen_unix(runner: web.BaseRunner, path: Path) -> None:
         os.umask(mask)
 
 
-def create_runner(app: web.Application, kind: type[web.AppRunner] = web.AppRunner, **options: Any) -> web.AppRunner:
+def create_runner(
+    app: web.Application, runner_class: type[web.AppRunner] = web.AppRunner, **options: Any
+) -> web.AppRunner:
     """Create the runner for an application. `options` override the default aiohttp server options."""
-    return kind(app, **{"access_log": None, "shutdown_timeout": 1.0, **_HEADER_LIMITS, **options})
+    return runner_class(app, **{"access_log": None, "shutdown_timeout": 1.0, **_HEADER_LIMITS, **options})
 
 
 async def shutdown_server(runner: web.BaseRunner) -> None:
@@ -74,8 +76,8 @@ async def shutdown_server(runner: web.BaseRunner) -> None:
     """
     loop = asyncio.get_running_loop()
     for server in (site._server for site in runner.sites):
-        for listening in server.sockets if isinstance(server, asyncio.Server) else ():
-            loop.remove_reader(listening.fileno())
+        for listener in server.sockets if isinstance(server, asyncio.Server) else ():
+            loop.remove_reader(listener.fileno())
     for _ in range(_ACCEPT_ITERATIONS):
         await asyncio.sleep(0)
     await runner.cleanup()
@@ -108,7 +110,6 @@ async def read_json(request: web.Request, kind: type[T]) -> T:
 
 
 def record_unknown_fields(request: web.Request, names: Sequence[str]) -> None:
-    """Record and log the request's unknown fields."""
     request[_UNKNOWN_FIELDS] = _truncate_names(names)
     log.warning("unknown fields ignored", method=request.method, path=request.path, fields=request[_UNKNOWN_FIELDS])
 
@@ -128,13 +129,13 @@ async def read_large_body(request: web.Request, limit: int = MAX_LARGE_BODY) -> 
     return await read_bounded(request.content, limit, "the request's body")
 
 
-async def read_bounded(stream: StreamReader, limit: int, what: str) -> bytes:
-    """Read a whole stream. Raises TooLarge, naming `what`, as soon as it exceeds `limit` bytes."""
+async def read_bounded(stream: StreamReader, limit: int, subject: str) -> bytes:
+    """Read a whole stream. Raises TooLarge, naming `subject`, as soon as it exceeds `limit` bytes."""
     data = bytearray()
-    async for piece in stream.iter_any():
-        data += piece
+    async for chunk in stream.iter_any():
+        data += chunk
         if len(data) > limit:
-            raise TooLarge(f"{what} is larger than {limit} bytes")
+            raise TooLarge(f"{subject} is larger than {limit} bytes")
     return bytes(data)
 
 
@@ -158,12 +159,12 @@ def query_int(request: web.Request, name: str, default: int | None = None) -> in
     if not text:
         return default
     try:
-        found = int(text)
+        value = int(text)
     except ValueError:
         raise InvalidArgument(f"invalid value {text!r} of parameter {name!r}: a whole number is needed") from None
-    if wrong := range_violation(found, INT64):
-        raise InvalidArgument(f"parameter {name!r}: {wrong}")
-    return found
+    if violation := range_violation(value, INT64):
+        raise InvalidArgument(f"parameter {name!r}: {violation}")
+    return value
 
 
 def required_query_int(request: web.Request, name: str) -> int:
@@ -230,30 +231,30 @@ async def while_connected(request: web.Request) -> AsyncIterator[None]:
     On server shutdown, the block is interrupted with an exception that `stream_response` handles.
     """
     loop = asyncio.get_running_loop()
-    limit = asyncio.timeout(None)
+    scope = asyncio.timeout(None)
     open_streams = request.app[_STREAMS]
     timer: asyncio.TimerHandle | None = None
 
     def poll_connection() -> None:
         nonlocal timer
         if _is_disconnected(request):
-            _interrupt_stream(limit)
+            _interrupt_stream(scope)
         else:
             timer = loop.call_later(_DISCONNECT_POLL_INTERVAL, poll_connection)
 
     timer = loop.call_later(_DISCONNECT_POLL_INTERVAL, poll_connection)
-    open_streams.add(limit)
+    open_streams.add(scope)
     try:
-        async with limit:
+        async with scope:
             yield
     except TimeoutError:
-        if not limit.expired():
+        if not scope.expired():
             raise
-        if limit not in open_streams:
+        if scope not in open_streams:
             raise _ServerStopping("this daemon stops: try again once it is back") from None
         raise ConnectionResetError("the client went away") from None
     finally:
-        open_streams.discard(limit)
+        open_streams.discard(scope)
         timer.cancel()
 
 
@@ -267,14 +268,14 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
     except web.HTTPException as error:
         return _error_response(request, _http_error_message(request, error), error.status)
     except web.RequestPayloadError:
-        sentence = "the request's body is not what its headers say: check Content-Length, Transfer-Encoding and Content-Encoding"
-        return _error_response(request, sentence, InvalidArgument.status)
+        message = "the request's body is not what its headers say: check Content-Length, Transfer-Encoding and Content-Encoding"
+        return _error_response(request, message, InvalidArgument.status)
     except Exception as error:
         if isinstance(error, ConnectionError) and _is_disconnected(request):
-            begun: web.StreamResponse | None = request.get(_STARTED_RESPONSE)
-            if begun is None or isinstance(begun, web.WebSocketResponse):  # the handshake may have failed
+            response: web.StreamResponse | None = request.get(_STARTED_RESPONSE)
+            if response is None or isinstance(response, web.WebSocketResponse):  # the handshake may have failed
                 return web.Response(status=_STATUS_CLIENT_CLOSED)
-            return begun
+            return response
         if isinstance(error, OSError) and error.errno == errno.ENOSPC:
             return _error_response(
                 request, f"no space left on device: {error.filename or 'the data folder'}", NoSpace.status
@@ -324,8 +325,8 @@ def _is_disconnected(request: web.Request) -> bool:
 
 
 def _error_response(request: web.Request, message: str, status: int) -> web.StreamResponse:
-    begun: web.StreamResponse | None = request.get(_STARTED_RESPONSE)
-    if begun is None:
+    response: web.StreamResponse | None = request.get(_STARTED_RESPONSE)
+    if response is None:
         if status < 500:
             log.info(
                 "request refused",
@@ -338,7 +339,7 @@ def _error_response(request: web.Request, message: str, status: int) -> web.Stre
     log.warning("answer cut short", path=request.path, error=message)
     if request.transport is not None:
         request.transport.abort()  # headers are sent; the client must not treat the partial response as complete
-    return begun
+    return response
 
 
 def _http_error_message(request: web.Request, error: web.HTTPException) -> str:

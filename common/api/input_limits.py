@@ -20,5 +20,5 @@ def check_user_labels(labels: Mapping[str, str]) -> None:
 
 def check_container_input(environment: Iterable[str], labels: Mapping[str, str], mounts: Iterable[Mount]) -> None:
     limits.check_environment(environment)
-    for given in (labels, *(mount.volume_options.labels for mount in mounts if mount.volume_options)):
-        check_user_labels(given)
+    for label_set in (labels, *(mount.volume_options.labels for mount in mounts if mount.volume_options)):
+        check_user_labels(label_set)

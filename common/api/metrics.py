@@ -56,11 +56,11 @@ class Histogram:
 
     def buckets(self) -> list[tuple[str, float]]:
         """Return each upper bound with its cumulative count, as Prometheus expects."""
-        total, found = 0, []
+        total, buckets = 0, []
         for bound, count in zip((*map(str, self._bounds), "+Inf"), self._counts, strict=True):
             total += count
-            found.append((bound, float(total)))
-        return found
+            buckets.append((bound, float(total)))
+        return buckets
 
 
 class MetricsPage:

@@ -37,12 +37,12 @@ def parse_json(data: bytes | str, kind: type[T], unknown: list[str] | None = Non
     """
     try:
         raw = msgspec.json.decode(data)
-        deep = _is_too_deep(raw)
+        too_deep = _is_too_deep(raw)
     except msgspec.DecodeError as error:
         raise InvalidArgument(_syntax_error_message(data, str(error))) from None
     except RecursionError:
-        deep = True
-    if deep:
+        too_deep = True
+    if too_deep:
         raise InvalidArgument(f"invalid JSON: it is more than {MAX_JSON_DEPTH} objects and arrays deep")
     return parse_object(raw, kind, unknown)
 
@@ -54,8 +54,8 @@ def _syntax_error_message(data: bytes | str, reason: str) -> str:
     except json.JSONDecodeError as error:
         if error.msg == "Extra data":
             return f"unexpected content after JSON, at character {error.pos + 1}"
-        if error.pos < len(error.doc) and (looking := _GO_SYNTAX_ERRORS.get(error.msg)):
-            return f"invalid JSON: invalid character {error.doc[error.pos]!r} {looking}"
+        if error.pos < len(error.doc) and (context := _GO_SYNTAX_ERRORS.get(error.msg)):
+            return f"invalid JSON: invalid character {error.doc[error.pos]!r} {context}"
     except (ValueError, RecursionError):
         pass
     return f"invalid JSON: {reason}"
@@ -90,21 +90,21 @@ def encode_header(value: object) -> str:
 
 def parse_object(raw: Any, kind: type[T], unknown: list[str] | None = None) -> T:
     """Convert already decoded JSON into `kind`, like `parse_json`."""
-    shaped = _Normalizer([] if unknown is None else unknown).normalize(raw, kind, "")
+    normalized = _Normalizer([] if unknown is None else unknown).normalize(raw, kind, "")
     try:
-        return msgspec.convert(shaped, kind)
+        return msgspec.convert(normalized, kind)
     except msgspec.ValidationError as error:
-        raise InvalidArgument(f"invalid request: {_reword_error(str(error), shaped)}") from None
+        raise InvalidArgument(f"invalid request: {_reword_error(str(error), normalized)}") from None
 
 
 def _reword_error(reason: str, raw: Any) -> str:
     """Reword a base64 validation error to match Docker's, including the offset."""
-    found = re.fullmatch(r"Invalid base64 encoded string - at `\$\.(\w+)`", reason)
-    if found is None:
+    match = re.fullmatch(r"Invalid base64 encoded string - at `\$\.(\w+)`", reason)
+    if match is None:
         return reason
-    text = raw[found[1]]
-    wrong = re.search("[^A-Za-z0-9+/\r\n]", text)
-    return f"illegal base64 data at input byte {wrong.start() if wrong else len(text)} of {found[1]}"
+    text = raw[match[1]]
+    invalid = re.search("[^A-Za-z0-9+/\r\n]", text)
+    return f"illegal base64 data at input byte {invalid.start() if invalid else len(text)} of {match[1]}"
 
 
 @cache
@@ -124,10 +124,10 @@ class _Normalizer:
         if isinstance(raw, dict):
             return self._normalize_dict(raw, kind, path)
         if isinstance(raw, list):
-            item = next((get_args(k)[0] for k in _union_members(kind) if get_origin(k) is list), Any)
-            return [self.normalize(value, item, f"{path}[{number}]") for number, value in enumerate(raw)]
-        if type(raw) is int and (wrong := range_violation(raw, _int_range(kind))):
-            raise InvalidArgument(f"invalid request: {path}: {wrong}")
+            item_type = next((get_args(k)[0] for k in _union_members(kind) if get_origin(k) is list), Any)
+            return [self.normalize(value, item_type, f"{path}[{index}]") for index, value in enumerate(raw)]
+        if type(raw) is int and (violation := range_violation(raw, _int_range(kind))):
+            raise InvalidArgument(f"invalid request: {path}: {violation}")
         return raw
 
     def _normalize_dict(self, raw: dict[str, Any], kind: Any, path: str) -> dict[str, Any]:
@@ -147,21 +147,21 @@ class _Normalizer:
 
     def _normalize_struct(self, raw: dict[str, Any], kind: type, path: str) -> dict[str, Any]:
         fields = _fields(kind)
-        shaped = {}
+        normalized = {}
         for key, value in raw.items():
             if value is None:
                 continue  # ignored even if unknown: docker-py sends a container's network this way
-            if known := fields.get(key.lower()):
-                shaped[known[0]] = self.normalize(value, known[1], _join(path, key))
+            if field := fields.get(key.lower()):
+                normalized[field[0]] = self.normalize(value, field[1], _join(path, key))
             else:
                 self.unknown.append(_join(path, key))
-        return shaped
+        return normalized
 
 
 def _int_range(kind: Any) -> range:
     options = _union_members(kind)
-    told = (get_args(option)[1] for option in options if get_origin(option) is Annotated)
-    return next(told, INT64 if int in options else _STORABLE_INTS)
+    declared = (get_args(option)[1] for option in options if get_origin(option) is Annotated)
+    return next(declared, INT64 if int in options else _STORABLE_INTS)
 
 
 def _is_map(kind: Any) -> bool:

@@ -23,19 +23,19 @@ def forwardable_headers(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: text for name, text in headers.items() if name.lower() not in _HOP_HEADERS}
 
 
-async def relay_response(request: web.Request, answer: aiohttp.ClientResponse) -> web.StreamResponse:
+async def relay_response(request: web.Request, upstream: aiohttp.ClientResponse) -> web.StreamResponse:
     """Stream the upstream response to the client. Raises aiohttp.ClientError if it is interrupted."""
-    plain = answer.status != 200 or answer.content_length is not None
+    plain = upstream.status != 200 or upstream.content_length is not None
     response = (
-        web.StreamResponse(status=answer.status, reason=answer.reason)
+        web.StreamResponse(status=upstream.status, reason=upstream.reason)
         if plain
         else http.create_stream_response(request)
     )
-    response.headers.update(forwardable_headers(answer.headers))
-    response.content_length = answer.content_length
+    response.headers.update(forwardable_headers(upstream.headers))
+    response.content_length = upstream.content_length
     try:
         await response.prepare(request)
-        async for chunk in answer.content.iter_any():
+        async for chunk in upstream.content.iter_any():
             await response.write(chunk)
         await response.write_eof()
     except ConnectionResetError:

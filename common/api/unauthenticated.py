@@ -25,19 +25,19 @@ _active_transports: WeakSet[asyncio.Transport] = WeakSet()  # connections that h
 
 
 @asynccontextmanager
-async def serve_tls(runner: web.AppRunner, at: socket, tls: ssl.SSLContext) -> AsyncIterator[None]:
+async def serve_tls(runner: web.AppRunner, sock: socket, tls: ssl.SSLContext) -> AsyncIterator[None]:
     """Serve `runner` over TLS during the block. Its application must use the `close_after_response` or `keep_open` middleware."""
     server = runner.server
     assert server is not None
 
     def create_handler() -> web.RequestHandler:
-        made = server()
-        loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, made, loop.time() + 2 * handshake)
-        return made
+        handler = server()
+        loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, handler, loop.time() + 2 * handshake)
+        return handler
 
     loop, handshake = asyncio.get_running_loop(), UNAUTHENTICATED_TIMEOUT
     listener = await loop.create_server(
-        create_handler, sock=at, ssl=tls, backlog=http.BACKLOG, ssl_handshake_timeout=handshake
+        create_handler, sock=sock, ssl=tls, backlog=http.BACKLOG, ssl_handshake_timeout=handshake
     )
     try:
         yield
@@ -51,9 +51,9 @@ async def close_after_response(request: web.Request, handler: http.Handler) -> w
     if request.transport is None or peer_from_request(request) is not None:
         return await handler(request)
     _active_transports.add(request.transport)
-    answer = await handler(request)
-    answer.force_close()
-    return answer
+    response = await handler(request)
+    response.force_close()
+    return response
 
 
 @web.middleware
@@ -79,11 +79,11 @@ async def read_with_timeout(request: web.Request) -> None:
         raise InvalidArgument(f"the request's body did not come within {UNAUTHENTICATED_TIMEOUT:.0f} seconds") from None
 
 
-def _abort_if_idle(connection: web.RequestHandler, last: float) -> None:
-    """Abort an idle unauthenticated connection. Until the handshake deadline `last`, it may not have a transport yet."""
+def _abort_if_idle(connection: web.RequestHandler, deadline: float) -> None:
+    """Abort an idle unauthenticated connection. Until the handshake deadline `deadline`, it may not have a transport yet."""
     transport, loop = connection.transport, asyncio.get_running_loop()
-    if transport is None and loop.time() < last:
-        loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, connection, last)
+    if transport is None and loop.time() < deadline:
+        loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, connection, deadline)
     if transport is None or transport.is_closing() or transport in _active_transports:
         return
     session = transport.get_extra_info("ssl_object")

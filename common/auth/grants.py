@@ -20,34 +20,34 @@ def derive_grant_key(cluster_key: bytes, node_id: str, salt: bytes = b"") -> byt
     return hmac.digest(cluster_key + salt, _BLOB_CONTEXT + node_id.encode(), "sha256")
 
 
-def issue_container_grant(key: bytes, asker: str, *, now: float) -> str:
+def issue_container_grant(key: bytes, requester: str, *, now: float) -> str:
     """Issue a grant for the containers of the node that owns `key`. A blob grant is never valid for this purpose."""
-    return issue_grant(_container_key(key), asker, b"", proved=True, now=now)
+    return issue_grant(_container_key(key), requester, b"", proved=True, now=now)
 
 
-def is_valid_container_grant(key: bytes, text: str, asker: str, *, now: float) -> bool:
-    return bool(key) and verify_grant(_container_key(key), text, asker, b"", now=now) is True
+def is_valid_container_grant(key: bytes, grant: str, requester: str, *, now: float) -> bool:
+    return bool(key) and verify_grant(_container_key(key), grant, requester, b"", now=now) is True
 
 
 def _container_key(key: bytes) -> bytes:
     return hmac.digest(key, _CONTAINER_CONTEXT, "sha256")
 
 
-def issue_grant(key: bytes, asker: str, digest: bytes, *, proved: bool, now: float) -> str:
-    """Issue a grant for `asker` to present to the node that owns `key`. `proved` allows private content. `now` is in Unix seconds."""
-    stated = f"{int(now)}.{int(proved)}"
-    return f"{stated}.{_signature(key, stated, asker, digest)}"
+def issue_grant(key: bytes, requester: str, digest: bytes, *, proved: bool, now: float) -> str:
+    """Issue a grant for `requester` to present to the node that owns `key`. `proved` allows private content. `now` is in Unix seconds."""
+    claims = f"{int(now)}.{int(proved)}"
+    return f"{claims}.{_signature(key, claims, requester, digest)}"
 
 
-def verify_grant(key: bytes, text: str, asker: str, digest: bytes, *, now: float) -> bool | None:
+def verify_grant(key: bytes, grant: str, requester: str, digest: bytes, *, now: float) -> bool | None:
     """Return None if the grant is invalid, otherwise whether it also allows private content."""
-    stated, _, seal = text.rpartition(".")
-    if not key or not hmac.compare_digest(seal.encode(), _signature(key, stated, asker, digest).encode()):
+    claims, _, signature = grant.rpartition(".")
+    if not key or not hmac.compare_digest(signature.encode(), _signature(key, claims, requester, digest).encode()):
         return None
-    given, _, proved = stated.partition(".")
-    return proved == "1" if abs(now - int(given)) <= GRANT_LIFETIME else None
+    issued_at, _, proved = claims.partition(".")
+    return proved == "1" if abs(now - int(issued_at)) <= GRANT_LIFETIME else None
 
 
-def _signature(key: bytes, stated: str, asker: str, digest: bytes) -> str:
-    said = f"{stated} {asker} {hashlib.sha256(digest).hexdigest()}"
-    return hmac.digest(key, said.encode(), "sha256").hex()
+def _signature(key: bytes, claims: str, requester: str, digest: bytes) -> str:
+    message = f"{claims} {requester} {hashlib.sha256(digest).hexdigest()}"
+    return hmac.digest(key, message.encode(), "sha256").hex()

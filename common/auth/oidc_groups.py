@@ -20,8 +20,8 @@ class GroupMapping(NamedTuple):
 
 def parse_group_mapping(text: str) -> GroupMapping:
     """Parse one value of --oidc-groups. Raises InvalidArgument."""
-    group, _, rights = text.rpartition("=")
-    role, *stacks = rights.split(":")
+    group, _, permissions = text.rpartition("=")
+    role, *stacks = permissions.split(":")
     if not group or role not in ROLES or (role == DEPLOY) != bool(stacks):
         raise InvalidArgument(
             f"invalid oidc-groups {text!r}: it looks like admins=admin or team=deploy:shop:blog, with the role admin, deploy and "
@@ -30,10 +30,10 @@ def parse_group_mapping(text: str) -> GroupMapping:
     return GroupMapping(group, role, tuple(sorted({check_stack_name(name) for name in stacks})))
 
 
-def role_for_groups(grants: Iterable[GroupMapping], groups: Collection[str]) -> tuple[str, list[str]] | None:
+def role_for_groups(mappings: Iterable[GroupMapping], groups: Collection[str]) -> tuple[str, list[str]] | None:
     """Return the role and stacks for a member of `groups`, or None. If several roles apply, the first in ROLES wins."""
-    found = [grant for grant in grants if grant.group in groups or grant.group == ANY_GROUP]
-    if not found:
+    matching = [mapping for mapping in mappings if mapping.group in groups or mapping.group == ANY_GROUP]
+    if not matching:
         return None
-    role = min((grant.role for grant in found), key=ROLES.index)
-    return role, sorted({stack for grant in found if grant.role == role for stack in grant.stacks})
+    role = min((mapping.role for mapping in matching), key=ROLES.index)
+    return role, sorted({stack for mapping in matching if mapping.role == role for stack in mapping.stacks})

@@ -39,9 +39,9 @@ _HISTORY_VARIABLES = re.compile(r"(\b(?:ENV|ARG)\s+[^\s=]+|\|\d+ [^\s=]+)[\s=].*
 _decode, _encode = msgspec.json.decode, msgspec.json.encode
 
 
-async def redact_response(response: web.StreamResponse, asker: Caller) -> web.StreamResponse:
+async def redact_response(response: web.StreamResponse, caller: Caller) -> web.StreamResponse:
     """Return the response, redacted if the caller has the view role."""
-    if asker.role != VIEW or not isinstance(response, web.Response) or response.content_type != "application/json":
+    if caller.role != VIEW or not isinstance(response, web.Response) or response.content_type != "application/json":
         return response
     if body := response.body:
         assert isinstance(body, bytes)
@@ -66,45 +66,45 @@ def without_secrets(value: Any) -> Any:
     return value
 
 
-def _redact_field(name: str, part: Any) -> Any:
-    match name, part:
+def _redact_field(name: str, value: Any) -> Any:
+    match name, value:
         case "Project", dict():
-            return {section: _redact_compose_section(objects) for section, objects in part.items()}
+            return {section: _redact_compose_section(objects) for section, objects in value.items()}
         case "LogConfig", {"Config": dict(options)}:
-            return {**part, "Config": _redact_options(options)}
+            return {**value, "Config": _redact_options(options)}
         case "CreatedBy" | "Description", str():
-            return _redact_history_step(part)
+            return _redact_history_step(value)
         case "OnBuild", list():
-            return [_redact_history_step(one) for one in part]
+            return [_redact_history_step(step) for step in value]
     if name.lower() in _ENV_KEYS:
-        return _redact_variables(part)
-    if name.lower() in _OPTION_MAP_KEYS and isinstance(part, dict):
-        return _redact_options(part)
-    if isinstance(part, str) and part and _SECRET_KEYS.fullmatch(name):
+        return _redact_variables(value)
+    if name.lower() in _OPTION_MAP_KEYS and isinstance(value, dict):
+        return _redact_options(value)
+    if isinstance(value, str) and value and _SECRET_KEYS.fullmatch(name):
         return MASK
-    return without_secrets(part)
+    return without_secrets(value)
 
 
 def _redact_history_step(text: str) -> str:
     return _HISTORY_VARIABLES.sub(rf"\1={MASK}", mask_credentials(text))
 
 
-def _redact_options(given: dict[str, Any]) -> dict[str, Any]:
-    return {name: value if _SAFE_OPTIONS.fullmatch(name) else MASK for name, value in given.items()}
+def _redact_options(options: dict[str, Any]) -> dict[str, Any]:
+    return {name: value if _SAFE_OPTIONS.fullmatch(name) else MASK for name, value in options.items()}
 
 
-def _redact_compose_section(given: dict[str, dict[str, Any]]) -> dict[str, Any]:
+def _redact_compose_section(section: dict[str, dict[str, Any]]) -> dict[str, Any]:
     return {
-        name: {key: _redact_field(key, value) if key in _SAFE_COMPOSE_KEYS else MASK for key, value in object.items()}
-        for name, object in given.items()
+        name: {key: _redact_field(key, value) if key in _SAFE_COMPOSE_KEYS else MASK for key, value in entry.items()}
+        for name, entry in section.items()
     }
 
 
-def _redact_variables(part: Any) -> Any:
+def _redact_variables(variables: Any) -> Any:
     """Mask the values of ["NAME=value"] or, as in compose files, {"NAME": "value"}."""
-    match part:
+    match variables:
         case dict():
-            return dict.fromkeys(part, MASK)
+            return dict.fromkeys(variables, MASK)
         case list():
-            return [f"{text.partition('=')[0]}={MASK}" if isinstance(text, str) else MASK for text in part]
-    return part
+            return [f"{text.partition('=')[0]}={MASK}" if isinstance(text, str) else MASK for text in variables]
+    return variables

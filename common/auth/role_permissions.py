@@ -58,8 +58,8 @@ class KindPermissions(NamedTuple):
 
 
 def _parse_row(line: str) -> KindPermissions:
-    words, _, paths = line.partition(" /")
-    *name, own, others, view, metrics = words.split()
+    columns, _, paths = line.partition(" /")
+    *name, own, others, view, metrics = columns.split()
     return KindPermissions(" ".join(name), own, others, view, metrics, tuple(f"/{paths}".split()))
 
 
@@ -68,5 +68,7 @@ KIND_PERMISSIONS = tuple(_parse_row(line) for line in _TABLE.splitlines() if lin
 
 def permissions_for_path(path: str) -> KindPermissions | None:
     """Return the permissions for a path in common/auth/route_policy.py, or None if the table does not cover it."""
-    found = [(len(way), kind) for kind in KIND_PERMISSIONS for way in kind.paths if f"{path}/".startswith(f"{way}/")]
-    return max(found, default=(0, None), key=lambda one: one[0])[1]
+    matches = [
+        (len(prefix), kind) for kind in KIND_PERMISSIONS for prefix in kind.paths if f"{path}/".startswith(f"{prefix}/")
+    ]
+    return max(matches, default=(0, None), key=lambda match: match[0])[1]

@@ -60,13 +60,13 @@ def describe_endpoint(method: str, path: str) -> str:
     """Describe what an endpoint does. `path` is a route pattern such as `/services/{id}/update`."""
     for prefix in _PREFIXES:
         path = path.removeprefix(prefix)
-    for start, words in _LABELS_BY_PREFIX.items():
+    for start, description in _LABELS_BY_PREFIX.items():
         if path.startswith(start):
-            return words
+            return description
     kind, *rest = [word for word in path.split("/") if word and not word.startswith("{")]
     last = rest[-1] if rest else ""
-    if whole := _LABELS_BY_SEGMENT.get(last) or _LABELS_BY_SEGMENT.get(kind):
-        return whole
+    if label := _LABELS_BY_SEGMENT.get(last) or _LABELS_BY_SEGMENT.get(kind):
+        return label
     if last in ("", "json"):
         return f"{_VERBS_BY_METHOD.get(method, 'use')} {_with_article(kind)}"
     return f"see {last} of {_with_article(kind)}" if method == "GET" else f"{last} {_with_article(kind)}"

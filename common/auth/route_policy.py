@@ -241,22 +241,22 @@ ROUTE_POLICY: Mapping[str, frozenset[str]] = {
 
 def allowed_routes(role: str) -> list[str]:
     """Return the endpoints that a role may call, or ["*"] for all. The dashboard offers only these."""
-    return ["*"] if role == ADMIN else [route for route, words in ROUTE_POLICY.items() if role in words]
+    return ["*"] if role == ADMIN else [route for route, policy in ROUTE_POLICY.items() if role in policy]
 
 
-def has_route_flag(route: str, mark: str) -> bool:
-    return mark in ROUTE_POLICY.get(route, ())
+def has_route_flag(route: str, flag: str) -> bool:
+    return flag in ROUTE_POLICY.get(route, ())
 
 
-def check_route_access(asker: Caller, method: str, path: str) -> None:
+def check_route_access(caller: Caller, method: str, path: str) -> None:
     """Raise Forbidden if the caller's role may not call the endpoint. `path` is the route pattern without the API version."""
-    if asker.role == ADMIN:
+    if caller.role == ADMIN:
         return
-    known = (f"{one} {path}" for one in (method, "GET" if method == "HEAD" else method, "*"))
-    words = next((ROUTE_POLICY[route] for route in known if route in ROUTE_POLICY), frozenset())
-    if asker.role not in words:
-        roles = [role for role in RESTRICTED_ROLES if role in words]
+    candidates = (f"{verb} {path}" for verb in (method, "GET" if method == "HEAD" else method, "*"))
+    policy = next((ROUTE_POLICY[route] for route in candidates if route in ROUTE_POLICY), frozenset())
+    if caller.role not in policy:
+        roles = [role for role in RESTRICTED_ROLES if role in policy]
         raise Forbidden(
-            f"user {asker.name} has the role {asker.role}, which may not {describe_endpoint(method, path)}: "
+            f"user {caller.name} has the role {caller.role}, which may not {describe_endpoint(method, path)}: "
             f"{' and '.join([*roles, ADMIN])} may"
         )

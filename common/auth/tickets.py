@@ -31,23 +31,23 @@ class TicketStore:
         return self._holders.pop(key, b"")
 
 
-def new_ticket(address: str) -> tuple[str, str]:
+def new_ticket(url: str) -> tuple[str, str]:
     """Return a new ticket for the URL (path and query), and its key."""
     ticket = secrets.token_urlsafe(32)
-    return ticket, _key(ticket, address)
+    return ticket, _key(ticket, url)
 
 
 def request_ticket_key(request: web.Request) -> str:
     """Return the key of the request's ticket, or an empty string."""
-    address, found, ticket = request.raw_path.rpartition("ticket=")
-    return _key(ticket, address[:-1]) if found and request.method == "GET" else ""
+    url, separator, ticket = request.raw_path.rpartition("ticket=")
+    return _key(ticket, url[:-1]) if separator and request.method == "GET" else ""
 
 
 def bearer_token(request: web.Request) -> str:
     """Return the request's bearer token, or an empty string."""
-    kind, _, token = request.headers.get("Authorization", "").partition(" ")
-    return token.strip() if kind.lower() == "bearer" and token.isascii() else ""
+    scheme, _, token = request.headers.get("Authorization", "").partition(" ")
+    return token.strip() if scheme.lower() == "bearer" and token.isascii() else ""
 
 
-def _key(ticket: str, address: str) -> str:
-    return hashlib.sha256(f"{ticket} {address}".encode(errors="surrogateescape")).hexdigest()
+def _key(ticket: str, url: str) -> str:
+    return hashlib.sha256(f"{ticket} {url}".encode(errors="surrogateescape")).hexdigest()

@@ -45,19 +45,19 @@ def translate_attachments(name: str, service: Spec, names: StackContext, where: 
         names.notes.append(f"Ignoring {where}.network_mode: {mode}: containers of a stack are on its own networks")
     value = service.get("networks")
     where = f"{where}.networks"
-    given = value if isinstance(value, dict) else dict.fromkeys(as_str_list(value, where))
-    given = given or {"default": None}
+    networks = value if isinstance(value, dict) else dict.fromkeys(as_str_list(value, where))
+    networks = networks or {"default": None}
     if mac:
-        first = _primary_network(given, where)
-        given = {**given, first: {"mac_address": mac, **check_map(given[first], f"{where}.{first}")}}
-    found = [_attachment(name, network, options, names, where) for network, options in given.items()]
-    return sorted(found, key=lambda attachment: str(attachment["Target"]))
+        primary = _primary_network(networks, where)
+        networks = {**networks, primary: {"mac_address": mac, **check_map(networks[primary], f"{where}.{primary}")}}
+    attachments = [_attachment(name, network, options, names, where) for network, options in networks.items()]
+    return sorted(attachments, key=lambda attachment: str(attachment["Target"]))
 
 
 def _primary_network(networks: Mapping[str, Any], where: str) -> str:
     """Return the network that gets the service-level MAC address, chosen as Docker Compose does."""
-    found = {name: check_map(options, f"{where}.{name}").get("priority") for name, options in networks.items()}
-    priorities = {name: as_int(value or 0, f"{where}.{name}.priority") for name, value in found.items()}
+    declared = {name: check_map(options, f"{where}.{name}").get("priority") for name, options in networks.items()}
+    priorities = {name: as_int(value or 0, f"{where}.{name}.priority") for name, value in declared.items()}
     return min(priorities, key=lambda name: (-priorities[name], name))
 
 
@@ -66,28 +66,28 @@ def _mac(value: Any, where: str) -> str:
 
 
 def _attachment(name: str, network: str, value: Any, names: StackContext, where: str) -> Spec:
-    place = f"{where}.{network}"
-    options = check_keys(value, (*_KEYS, *_ADDRESSES, *UNSUPPORTED_NETWORK_KEYS), place)
-    reject_unsupported(options, UNSUPPORTED_NETWORK_KEYS, place)
+    path = f"{where}.{network}"
+    options = check_keys(value, (*_KEYS, *_ADDRESSES, *UNSUPPORTED_NETWORK_KEYS), path)
+    reject_unsupported(options, UNSUPPORTED_NETWORK_KEYS, path)
     target = names.resolve_name("networks", network, where)
-    attachment: Spec = {"Target": target, "Aliases": as_str_list(options.get("aliases"), f"{place}.aliases")}
+    attachment: Spec = {"Target": target, "Aliases": as_str_list(options.get("aliases"), f"{path}.aliases")}
     if target not in LOCAL_NETWORKS:
         attachment["Aliases"].append(name)
-    driver = as_labels(options.get("driver_opts"), f"{place}.driver_opts")
-    if interface := as_str(options.get("interface_name"), f"{place}.interface_name"):
+    driver = as_labels(options.get("driver_opts"), f"{path}.driver_opts")
+    if interface := as_str(options.get("interface_name"), f"{path}.interface_name"):
         driver[INTERFACE_NAME_OPTION] = interface
     if driver:
         attachment["DriverOpts"] = driver
     if options.get("gw_priority") is not None:
-        attachment["GwPriority"] = as_int(options["gw_priority"], f"{place}.gw_priority")
-    if mac := _mac(options.get("mac_address"), f"{place}.mac_address"):
+        attachment["GwPriority"] = as_int(options["gw_priority"], f"{path}.gw_priority")
+    if mac := _mac(options.get("mac_address"), f"{path}.mac_address"):
         attachment["MacAddress"] = mac
     for key, field in _ADDRESSES.items():
-        if address := as_str(options.get(key), f"{place}.{key}"):
+        if address := as_str(options.get(key), f"{path}.{key}"):
             if _is_address_usable(names.compose["networks"].get(network, {}), address, network):
                 attachment[field] = address
             else:
-                names.notes.append(f"Ignoring {place}.{key}: no subnet of network {network} in the file has {address}")
+                names.notes.append(f"Ignoring {path}.{key}: no subnet of network {network} in the file has {address}")
     return attachment
 
 
@@ -99,8 +99,8 @@ def _is_address_usable(entry: Spec, address: str, network: str) -> bool:
         return True
     pools = as_list((entry.get("ipam") or {}).get("config"), f"networks.{network}.ipam.config")
     try:
-        wished = ipaddress.ip_address(address)
+        ip = ipaddress.ip_address(address)
         subnets = [ipaddress.ip_network(str(pool["subnet"]), strict=False) for pool in pools if pool.get("subnet")]
     except ValueError as error:
         raise ComposeError(f"networks.{network}", str(error)) from None
-    return any(wished in subnet for subnet in subnets)
+    return any(ip in subnet for subnet in subnets)

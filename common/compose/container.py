@@ -75,7 +75,7 @@ def container_spec(service: Spec, names: StackContext, where: str) -> Spec:
         "Labels": {**as_labels(service.get("labels"), f"{where}.labels"), **names.labels},
         **map_fields(service, _SIMPLE_FIELDS, where),
     }
-    found = {
+    optional = {
         "Env": _environment(service.get("environment"), f"{where}.environment"),
         "Mounts": translate_mounts(service, names, where),
         "Hosts": [
@@ -91,20 +91,20 @@ def container_spec(service: Spec, names: StackContext, where: str) -> Spec:
         **_capabilities(service, where),
         **translate_extensions(service, where),
     }
-    return spec | {name: value for name, value in found.items() if value}
+    return spec | {name: value for name, value in optional.items() if value}
 
 
 def _environment(value: Any, where: str) -> list[str]:
     """Return the sorted variables. A name without a value unsets the image's variable."""
-    return sorted(name if given is None else f"{name}={given}" for name, given in as_pairs(value, where).items())
+    return sorted(name if text is None else f"{name}={text}" for name, text in as_pairs(value, where).items())
 
 
 def _healthcheck(value: Any, where: str) -> Spec:
-    given = check_keys(value, (*_HEALTH_FIELDS, "test", "disable"), where)
-    if as_bool(given.get("disable"), f"{where}.disable"):
+    entry = check_keys(value, (*_HEALTH_FIELDS, "test", "disable"), where)
+    if as_bool(entry.get("disable"), f"{where}.disable"):
         return {"Test": ["NONE"]}
-    check: Spec = map_fields(given, _HEALTH_FIELDS, where)
-    test = given.get("test")
+    check: Spec = map_fields(entry, _HEALTH_FIELDS, where)
+    test = entry.get("test")
     if test is not None:
         check["Test"] = (
             as_str_list(test, f"{where}.test") if isinstance(test, list) else ["CMD-SHELL", as_str(test, where)]
@@ -126,22 +126,22 @@ def _capabilities(service: Spec, where: str) -> Spec:
 def _file_references(service: Spec, kind: str, names: StackContext, where: str) -> list[Spec]:
     """Return the service's secret or config references with their target files, sorted by name."""
     section = f"{kind.lower()}s"
-    place = f"{where}.{section}"
-    found = parse_each(service.get(section), place, lambda value, at: _file_reference(value, kind, names, at))
-    return sorted(found, key=lambda reference: str(reference[f"{kind}Name"]))
+    path = f"{where}.{section}"
+    references = parse_each(service.get(section), path, lambda value, at: _file_reference(value, kind, names, at))
+    return sorted(references, key=lambda reference: str(reference[f"{kind}Name"]))
 
 
 def _file_reference(value: Any, kind: str, names: StackContext, where: str) -> Spec:
-    given = value if isinstance(value, dict) else {"source": as_str(value, where)}
-    given = check_keys(given, ("source", "target", "uid", "gid", "mode"), where)
-    source = as_str(given.get("source"), f"{where}.source")
+    entry = value if isinstance(value, dict) else {"source": as_str(value, where)}
+    entry = check_keys(entry, ("source", "target", "uid", "gid", "mode"), where)
+    source = as_str(entry.get("source"), f"{where}.source")
     return {
         f"{kind}Name": names.resolve_name(f"{kind.lower()}s", source, where),
         "File": {
-            "Name": as_str(given.get("target"), f"{where}.target") or source,
-            "UID": as_str(given.get("uid"), where) or "0",
-            "GID": as_str(given.get("gid"), where) or "0",
-            "Mode": 0o444 if given.get("mode") is None else as_file_mode(given["mode"], f"{where}.mode"),
+            "Name": as_str(entry.get("target"), f"{where}.target") or source,
+            "UID": as_str(entry.get("uid"), where) or "0",
+            "GID": as_str(entry.get("gid"), where) or "0",
+            "Mode": 0o444 if entry.get("mode") is None else as_file_mode(entry["mode"], f"{where}.mode"),
         },
     }
 
@@ -155,5 +155,5 @@ def _ulimits(value: Any, where: str) -> list[Spec]:
 def _ulimit(name: str, value: Any, where: str) -> Spec:
     if not isinstance(value, dict):
         return {"Name": name, "Soft": as_int(value, where), "Hard": as_int(value, where)}
-    given = check_keys(value, ("soft", "hard"), where)
-    return {"Name": name, "Soft": as_int(given.get("soft", 0), where), "Hard": as_int(given.get("hard", 0), where)}
+    entry = check_keys(value, ("soft", "hard"), where)
+    return {"Name": name, "Soft": as_int(entry.get("soft", 0), where), "Hard": as_int(entry.get("hard", 0), where)}

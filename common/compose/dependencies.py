@@ -25,26 +25,26 @@ def translate_dependencies(name: str, value: Any, names: StackContext, where: st
     ignored.
     """
     where = f"{where}.depends_on"
-    found = []
+    dependencies = []
     for other, options in parse_depends_on(value, where).items():
         dependency = _dependency(other, options, f"{where}.{other}")
         if other not in names.compose["services"] and dependency.get("Required", True):
             names.notes.append(f"Ignoring {where}.{other}: there is no such service in the file")
-        elif (circle := names.dependency_graph.find_cycle(name, other)) is not None:
-            way = f": {' → '.join(circle)}" if circle else ""
-            names.notes.append(f"Ignoring {where}.{other}: {name} would wait for itself{way}")
+        elif (cycle := names.dependency_graph.find_cycle(name, other)) is not None:
+            detail = f": {' → '.join(cycle)}" if cycle else ""
+            names.notes.append(f"Ignoring {where}.{other}: {name} would wait for itself{detail}")
         else:
-            found.append(dependency)
-    return sorted(found, key=lambda dependency: str(dependency["Service"]))
+            dependencies.append(dependency)
+    return sorted(dependencies, key=lambda dependency: str(dependency["Service"]))
 
 
 def _dependency(name: str, value: Any, where: str) -> Spec:
-    given = check_keys(value, ("condition", "restart", "required"), where)
-    condition = as_str(given.get("condition"), f"{where}.condition") or "service_started"
+    entry = check_keys(value, ("condition", "restart", "required"), where)
+    condition = as_str(entry.get("condition"), f"{where}.condition") or "service_started"
     if condition not in CONDITIONS:
         raise ComposeError(f"{where}.condition", f"unknown condition {condition!r}: use {', '.join(CONDITIONS)}")
-    required = as_bool(given.get("required", True), f"{where}.required")
+    required = as_bool(entry.get("required", True), f"{where}.required")
     dependency: Spec = {"Service": name, "Condition": CONDITIONS[condition]}
-    if as_bool(given.get("restart"), f"{where}.restart"):
+    if as_bool(entry.get("restart"), f"{where}.restart"):
         dependency["Restart"] = True
     return dependency if required else {**dependency, "Required": False}

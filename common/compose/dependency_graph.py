@@ -29,8 +29,8 @@ class DependencyGraph:
     @cached_property
     def must_complete(self) -> frozenset[str]:
         """Return the services that others wait on to complete."""
-        given = (item for found in self._dependencies.values() for item in found.items())
-        conditions = ((name, options.get("condition")) for name, options in given if isinstance(options, dict))
+        edges = (item for targets in self._dependencies.values() for item in targets.items())
+        conditions = ((name, options.get("condition")) for name, options in edges if isinstance(options, dict))
         return frozenset(name for name, condition in conditions if condition == "service_completed_successfully")
 
     @cached_property
@@ -44,5 +44,7 @@ class DependencyGraph:
         """
         if name not in self._components or self._components[name] != self._components.get(other):
             return None
-        found = graph.shortest_path([other], name, lambda one: self._dependencies.get(one, ()), _MAX_CYCLE_SEARCH)
-        return [name, *found] if found else []
+        path = graph.shortest_path(
+            [other], name, lambda service: self._dependencies.get(service, ()), _MAX_CYCLE_SEARCH
+        )
+        return [name, *path] if path else []

@@ -37,19 +37,19 @@ def parse_watch_rules(value: Any, where: str) -> list[WatchRule]:
 
 
 def _parse_watch_rule(value: Any, where: str) -> WatchRule:
-    given = check_keys(value, _KEYS, where)
-    found = WatchRule(
+    entry = check_keys(value, _KEYS, where)
+    rule = WatchRule(
         where,
-        as_str(given.get("path"), f"{where}.path"),
-        as_str(given.get("action"), f"{where}.action"),
-        as_str(given.get("target"), f"{where}.target"),
-        tuple(as_str_list(given.get("ignore"), f"{where}.ignore")),
-        tuple(as_str_list(given.get("include"), f"{where}.include")),
-        as_bool(given.get("initial_sync"), f"{where}.initial_sync"),
-        parse_hook(given["exec"], f"{where}.exec") if given.get("exec") else {},
+        as_str(entry.get("path"), f"{where}.path"),
+        as_str(entry.get("action"), f"{where}.action"),
+        as_str(entry.get("target"), f"{where}.target"),
+        tuple(as_str_list(entry.get("ignore"), f"{where}.ignore")),
+        tuple(as_str_list(entry.get("include"), f"{where}.include")),
+        as_bool(entry.get("initial_sync"), f"{where}.initial_sync"),
+        parse_hook(entry["exec"], f"{where}.exec") if entry.get("exec") else {},
     )
-    if not found.path:
+    if not rule.path:
         raise ComposeError(where, "path is required", at=f"{where}.path")
-    if found.action not in _ACTIONS:
-        raise ComposeError(f"{where}.action", f"unknown action {found.action!r}: use {', '.join(_ACTIONS)}")
-    return found
+    if rule.action not in _ACTIONS:
+        raise ComposeError(f"{where}.action", f"unknown action {rule.action!r}: use {', '.join(_ACTIONS)}")
+    return rule

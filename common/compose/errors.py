@@ -35,25 +35,25 @@ def collect_errors(
 
     After each error, the offending key is removed and `translate` runs again.
     """
-    faults: list[ComposeError] = []
-    while len(faults) < MAX_ERRORS:
+    errors: list[ComposeError] = []
+    while len(errors) < MAX_ERRORS:
         try:
-            found = translate(entry)
-        except ComposeError as fault:
-            if any(_is_caused_by(fault, other) for other in faults):
+            result = translate(entry)
+        except ComposeError as error:
+            if any(_is_caused_by(error, other) for other in errors):
                 break
-            faults.append(fault)
+            errors.append(error)
             entry = copy.deepcopy(entry, {id(REMOVED_ITEM): REMOVED_ITEM})
-            if not _is_subpath(fault.where, where) or not _remove_at(entry, fault.where.removeprefix(where)):
+            if not _is_subpath(error.where, where) or not _remove_at(entry, error.where.removeprefix(where)):
                 break
         else:
-            return (None if faults else found), faults
-    return None, faults
+            return (None if errors else result), errors
+    return None, errors
 
 
-def _is_caused_by(fault: ComposeError, other: ComposeError) -> bool:
-    """Return whether `fault` occurs only because the key of `other` was removed or misspelled."""
-    return _is_subpath(other.where, fault.where) or fault.where == other.instead
+def _is_caused_by(error: ComposeError, other: ComposeError) -> bool:
+    """Return whether `error` occurs only because the key of `other` was removed or misspelled."""
+    return _is_subpath(other.where, error.where) or error.where == other.instead
 
 
 def _is_subpath(path: str, outer: str) -> bool:
@@ -62,10 +62,10 @@ def _is_subpath(path: str, outer: str) -> bool:
 
 def _remove_at(value: Any, path: str) -> bool:
     """Remove the value at a relative path such as `.ports[0]`. Return False if it does not exist."""
-    found = first_path_segment(value, path)
-    if found is None:
+    segment = first_path_segment(value, path)
+    if segment is None:
         return False
-    key, length = found
+    key, length = segment
     rest = path[length:]
     if rest and _remove_at(value[key], rest):
         return True
@@ -84,6 +84,6 @@ def first_path_segment(value: Any, path: str) -> tuple[Any, int] | None:
     if not isinstance(value, dict):
         return None
     rest = path.removeprefix(".")
-    fitting = [key for key in value if rest == key or rest.startswith((f"{key}.", f"{key}["))]
-    key = max(fitting, key=len, default=None)
+    matching = [key for key in value if rest == key or rest.startswith((f"{key}.", f"{key}["))]
+    key = max(matching, key=len, default=None)
     return None if key is None else (key, len(path) - len(rest) + len(key))

@@ -73,15 +73,15 @@ def _hooks(value: Any, where: str) -> list[Spec]:
 
 def parse_hook(value: Any, where: str) -> Spec:
     """Parse a command that runs in a container."""
-    given = check_keys(value, ("command", *_HOOK_FIELDS, "environment"), where)
-    command = as_command(given.get("command"), f"{where}.command")
+    entry = check_keys(value, ("command", *_HOOK_FIELDS, "environment"), where)
+    command = as_command(entry.get("command"), f"{where}.command")
     if not command:
         raise ComposeError(where, "a command is needed", at=f"{where}.command")
-    found: Spec = {"Command": command, **map_fields(given, _HOOK_FIELDS, where)}
+    hook: Spec = {"Command": command, **map_fields(entry, _HOOK_FIELDS, where)}
     env = [
-        f"{name}={value or ''}" for name, value in as_pairs(given.get("environment"), f"{where}.environment").items()
+        f"{name}={value or ''}" for name, value in as_pairs(entry.get("environment"), f"{where}.environment").items()
     ]
-    return {**found, "Env": env} if env else found
+    return {**hook, "Env": env} if env else hook
 
 
 _HOOK_FIELDS: dict[str, tuple[str, ValueParser]] = {
@@ -92,9 +92,9 @@ _HOOK_FIELDS: dict[str, tuple[str, ValueParser]] = {
 
 
 def _unhealthy_action(value: Any, where: str) -> str:
-    if (wish := as_str(value, where)) not in ("", REPLACE, CONTINUE):
-        raise ComposeError(where, f"{wish!r} is not known: use {REPLACE} or {CONTINUE}")
-    return wish
+    if (action := as_str(value, where)) not in ("", REPLACE, CONTINUE):
+        raise ComposeError(where, f"{action!r} is not known: use {REPLACE} or {CONTINUE}")
+    return action
 
 
 _EXTENSION_FIELDS: dict[str, tuple[str, ValueParser]] = {
@@ -133,7 +133,7 @@ KEYS = {*SIMPLE_FIELDS, "blkio_config", "devices", "external_links", "gpus", "li
 def translate_extensions(service: Spec, where: str) -> Spec:
     """Return the extension fields that the service sets. Raises ComposeError."""
     devices = parse_each(service.get("devices"), f"{where}.devices", _device)
-    found = {
+    fields = {
         **map_fields(service, SIMPLE_FIELDS, where),
         **map_fields(
             check_keys(
@@ -155,15 +155,15 @@ def translate_extensions(service: Spec, where: str) -> Spec:
             link for key in ("links", "external_links") for link in as_str_list(service.get(key), f"{where}.{key}")
         ],
     }
-    return {name: value for name, value in found.items() if value not in (None, "", [], {}, 0, False)}
+    return {name: value for name, value in fields.items() if value not in (None, "", [], {}, 0, False)}
 
 
 def _device(value: Any, where: str) -> Spec:
     if isinstance(value, dict):
-        given = check_keys(value, ("source", "target", "permissions"), where)
-        if "=" in (source := as_str(given.get("source"), f"{where}.source")):
+        entry = check_keys(value, ("source", "target", "permissions"), where)
+        if "=" in (source := as_str(entry.get("source"), f"{where}.source")):
             return parse_with(parse_any_device, source, where)
-        parts = (source, given.get("target") or source, given.get("permissions") or "rwm")
+        parts = (source, entry.get("target") or source, entry.get("permissions") or "rwm")
         value = ":".join(as_str(part, where) for part in parts)
     return parse_with(parse_any_device, value, where)
 
@@ -183,20 +183,20 @@ def _gpus(value: Any, where: str) -> list[Spec]:
 
 def _reserved_devices(deploy: Any, where: str) -> list[Spec]:
     """Parse deploy.resources.reservations.devices. The surrounding keys are parsed in common/compose/resources.py."""
-    place = deploy
+    node = deploy
     for key in ("resources", "reservations", "devices"):
-        place, where = place.get(key) if isinstance(place, dict) else None, f"{where}.{key}"
-    return parse_each(place, where, lambda item, at: _device_request(item, [], at))
+        node, where = node.get(key) if isinstance(node, dict) else None, f"{where}.{key}"
+    return parse_each(node, where, lambda item, at: _device_request(item, [], at))
 
 
 def _device_request(value: Any, capabilities: list[str], where: str) -> Spec:
-    given = check_keys(value, (*_REQUEST_FIELDS, "capabilities", "count"), where)
-    wanted = [*dict.fromkeys((*as_str_list(given.get("capabilities"), f"{where}.capabilities"), *capabilities))]
-    count = as_str(given.get("count"), f"{where}.count")
-    if count and given.get("device_ids"):
+    entry = check_keys(value, (*_REQUEST_FIELDS, "capabilities", "count"), where)
+    required = [*dict.fromkeys((*as_str_list(entry.get("capabilities"), f"{where}.capabilities"), *capabilities))]
+    count = as_str(entry.get("count"), f"{where}.count")
+    if count and entry.get("device_ids"):
         raise ComposeError(where, "count and device_ids exclude each other", at=f"{where}.count")
-    number = 0 if given.get("device_ids") else -1 if count in ("", "all") else as_int(count, f"{where}.count")
-    return {"Count": number, "Capabilities": [wanted], **map_fields(given, _REQUEST_FIELDS, where)}
+    number = 0 if entry.get("device_ids") else -1 if count in ("", "all") else as_int(count, f"{where}.count")
+    return {"Count": number, "Capabilities": [required], **map_fields(entry, _REQUEST_FIELDS, where)}
 
 
 _WEIGHT: dict[str, tuple[str, ValueParser]] = {"path": ("Path", as_str), "weight": ("Weight", as_int)}
@@ -212,10 +212,10 @@ _BLOCK_IO = {
 
 
 def _block_io(value: Any, where: str) -> Spec:
-    given = check_keys(value, ("weight", *_BLOCK_IO), where)
-    found: Spec = map_fields(given, {"weight": ("BlkioWeight", as_int)}, where)
+    entry = check_keys(value, ("weight", *_BLOCK_IO), where)
+    fields: Spec = map_fields(entry, {"weight": ("BlkioWeight", as_int)}, where)
     for key, (name, table) in _BLOCK_IO.items():
-        place = f"{where}.{key}"
-        items = [check_keys(item, table, place) for item in as_list(given.get(key), place)]
-        found[name] = [map_fields(item, table, place) for item in items]
-    return found
+        path = f"{where}.{key}"
+        items = [check_keys(item, table, path) for item in as_list(entry.get(key), path)]
+        fields[name] = [map_fields(item, table, path) for item in items]
+    return fields

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 from typing import Any
 
 
-def pin_from_distribution(described: Mapping[str, Any]) -> dict[str, Any]:
+def pin_from_distribution(distribution: Mapping[str, Any]) -> dict[str, Any]:
     """Build a PinnedImage from the response of GET /distribution/{name}/json.
 
     The architecture `arm` is left empty, because nodes report a versioned name that would not match it.
     """
     platforms = [
         {"Architecture": "" if p.get("architecture") == "arm" else p.get("architecture", ""), "OS": p.get("os", "")}
-        for p in described.get("Platforms") or ()
+        for p in distribution.get("Platforms") or ()
     ]
-    return {"Digest": described["Descriptor"]["digest"], "Platforms": platforms}
+    return {"Digest": distribution["Descriptor"]["digest"], "Platforms": platforms}

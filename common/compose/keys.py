@@ -39,38 +39,38 @@ def not_a_map_error(value: Any, where: str) -> ComposeError:
     return ComposeError(where, f"a map is needed ('key: value' in lines below it), not {format_scalar(value)!r}")
 
 
-def check_keys(value: Any, known: Collection[str], where: str) -> dict[str, Any]:
+def check_keys(value: Any, allowed: Collection[str], where: str) -> dict[str, Any]:
     """Return `value` as a map, treating null as empty. Raises ComposeError for an unknown key."""
-    given = check_map(value, where)
-    for key in given:
-        if key not in known and not key.startswith("x-"):
-            raise _unknown_key_error(key, known, where)
-    return given
+    entry = check_map(value, where)
+    for key in entry:
+        if key not in allowed and not key.startswith("x-"):
+            raise _unknown_key_error(key, allowed, where)
+    return entry
 
 
-def with_x_aliases(given: Mapping[str, Any], own: Iterable[str]) -> dict[str, Any]:
-    """Accept Shoal's `own` keys with an `x-` prefix too. Docker's tools ignore such keys but reject other unknown ones."""
-    return {**given, **{key: given[f"x-{key}"] for key in own if f"x-{key}" in given}}
+def with_x_aliases(entry: Mapping[str, Any], keys: Iterable[str]) -> dict[str, Any]:
+    """Accept the Shoal-specific `keys` with an `x-` prefix too. Docker's tools ignore such keys but reject other unknown ones."""
+    return {**entry, **{key: entry[f"x-{key}"] for key in keys if f"x-{key}" in entry}}
 
 
-def _unknown_key_error(key: str, known: Collection[str], where: str) -> ComposeError:
-    near = _COMMON_ABBREVIATIONS.get(key, "")
-    near = near if near in known else closest_match(key, known)
-    if place := _correct_parent(key, known):
-        hint = f": put it under {place}"
-    elif near:
-        hint = f": did you mean {near!r}?"
+def _unknown_key_error(key: str, allowed: Collection[str], where: str) -> ComposeError:
+    closest = _COMMON_ABBREVIATIONS.get(key, "")
+    closest = closest if closest in allowed else closest_match(key, allowed)
+    if parent := _correct_parent(key, allowed):
+        hint = f": put it under {parent}"
+    elif closest:
+        hint = f": did you mean {closest!r}?"
     else:
-        hint = f". Known are {', '.join(sorted(known))}" if len(known) <= _MAX_LISTED_KEYS else ": leave it out"
+        hint = f". Known are {', '.join(sorted(allowed))}" if len(allowed) <= _MAX_LISTED_KEYS else ": leave it out"
     return ComposeError(
         where,
         f"unsupported key {key!r}{hint}",
         at=f"{where}.{key}".lstrip("."),
-        instead=f"{where}.{near}" if near else "",
+        instead=f"{where}.{closest}" if closest else "",
     )
 
 
-def _correct_parent(key: str, known: Collection[str]) -> str:
+def _correct_parent(key: str, allowed: Collection[str]) -> str:
     """Return the correct parent of a misplaced key relative to the current map, such as `resources.limits`."""
-    place = _CORRECT_PARENTS.get(key, "").split(".")
-    return next((".".join(place[depth:]) for depth, name in enumerate(place) if name in known), "")
+    parents = _CORRECT_PARENTS.get(key, "").split(".")
+    return next((".".join(parents[depth:]) for depth, name in enumerate(parents) if name in allowed), "")

@@ -55,20 +55,20 @@ _VOLUME_KEYS = ("external", "name", "driver", "driver_opts", "labels")
 
 
 def translate_mounts(service: dict[str, Any], names: StackContext, where: str) -> list[Mount]:
-    checks = is_compose_mode(service)
-    found = parse_each(
-        service.get("volumes"), f"{where}.volumes", lambda value, place: _mount(value, names, place, checks)
+    must_exist = is_compose_mode(service)
+    mounts = parse_each(
+        service.get("volumes"), f"{where}.volumes", lambda value, path: _mount(value, names, path, must_exist)
     )
-    return found + [_tmpfs(value, f"{where}.tmpfs") for value in as_str_list(service.get("tmpfs"), f"{where}.tmpfs")]
+    return mounts + [_tmpfs(value, f"{where}.tmpfs") for value in as_str_list(service.get("tmpfs"), f"{where}.tmpfs")]
 
 
-def _mount(value: Any, names: StackContext, where: str, checks: bool) -> Mount:
-    """Translate one mount. With `checks`, an external volume must already exist."""
+def _mount(value: Any, names: StackContext, where: str, must_exist: bool) -> Mount:
+    """Translate one mount. With `must_exist`, an external volume must already exist."""
     mount = _parse_long_syntax(expand_mount(value, where), where)
     if mount["Type"] == "bind" and not mount.get("Source"):
         raise ComposeError(where, "a bind mount needs a source")
     if mount["Type"] == "volume" and mount.get("Source"):
-        _resolve_named_volume(mount, names, where, checks)
+        _resolve_named_volume(mount, names, where, must_exist)
     return mount
 
 
@@ -76,19 +76,19 @@ def expand_mount(value: Any, where: str) -> dict[str, Any]:
     """Expand SOURCE:TARGET[:MODES], or the TARGET of an anonymous volume, to the long syntax."""
     if isinstance(value, dict):
         return value
-    given = as_str(value, where)
-    parts = given.split(":")
+    text = as_str(value, where)
+    parts = text.split(":")
     if len(parts) > 3 or not all(parts):
-        raise ComposeError(where, f"invalid volume {given!r}: write SOURCE:TARGET[:MODES]")
+        raise ComposeError(where, f"invalid volume {text!r}: write SOURCE:TARGET[:MODES]")
     if len(parts) == 1:
-        return {"type": "volume", "target": given}
+        return {"type": "volume", "target": text}
     is_path = parts[0].startswith(("/", ".", "~"))
     mount: dict[str, Any] = {"type": "bind" if is_path else "volume", "source": parts[0], "target": parts[1]}
     for mode in parts[2].split(",") if len(parts) == 3 else ():
         if mode in _PROPAGATIONS and is_path:
             mount["bind"] = {"propagation": mode}
         elif mode not in _MODES:
-            raise ComposeError(where, f"unknown mode {mode!r} in {given!r}")
+            raise ComposeError(where, f"unknown mode {mode!r} in {text!r}")
         elif mode == "ro":
             mount["read_only"] = True
         elif mode == "nocopy":
@@ -97,21 +97,21 @@ def expand_mount(value: Any, where: str) -> dict[str, Any]:
 
 
 def _parse_long_syntax(value: dict[str, Any], where: str) -> Mount:
-    given = check_keys(value, (*_LONG_SYNTAX_FIELDS, *_OPTIONS), where)
-    if not given.get("type") or not given.get("target"):
+    entry = check_keys(value, (*_LONG_SYNTAX_FIELDS, *_OPTIONS), where)
+    if not entry.get("type") or not entry.get("target"):
         raise ComposeError(where, "type and target are required")
-    mount: Mount = {name: found for name, found in map_fields(given, _LONG_SYNTAX_FIELDS, where).items() if found}
+    mount: Mount = {name: setting for name, setting in map_fields(entry, _LONG_SYNTAX_FIELDS, where).items() if setting}
     for key, (name, table) in _OPTIONS.items():
-        known = (*table, "recursive", "selinux") if key == "bind" else table
-        asked = check_keys(given.get(key), known, f"{where}.{key}")
-        options = map_fields(asked, table, f"{where}.{key}")
-        if recursive := as_str(asked.get("recursive"), f"{where}.{key}.recursive"):
+        allowed = (*table, "recursive", "selinux") if key == "bind" else table
+        section = check_keys(entry.get(key), allowed, f"{where}.{key}")
+        options = map_fields(section, table, f"{where}.{key}")
+        if recursive := as_str(section.get("recursive"), f"{where}.{key}.recursive"):
             if recursive not in _RECURSIVE:
                 raise ComposeError(
                     f"{where}.{key}.recursive", f"unknown mode {recursive!r}: use {', '.join(_RECURSIVE)}"
                 )
             options[_RECURSIVE[recursive]] = bool(_RECURSIVE[recursive])
-        if options := {option: found for option, found in options.items() if found}:
+        if options := {option: setting for option, setting in options.items() if setting}:
             mount[name] = options
     return mount
 
@@ -120,36 +120,36 @@ def _tmpfs(value: str, where: str) -> Mount:
     """Parse PATH[:size=64m,mode=1777,noexec]."""
     path, options = parse_with(split_tmpfs, value, where)
     mount: Mount = {"Type": "tmpfs", "Target": path}
-    found: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     for option in filter(None, options.split(",")):
         name, equals, setting = option.partition("=")
         if name == "size" and not setting.endswith("%"):
-            found["SizeBytes"] = as_size(setting, where)
+            fields["SizeBytes"] = as_size(setting, where)
         elif name == "mode":
-            found["Mode"] = as_file_mode(setting, where)
+            fields["Mode"] = as_file_mode(setting, where)
         else:
-            found.setdefault("Options", []).append([name, setting] if equals else [name])
-    return {**mount, "TmpfsOptions": found} if found else mount
+            fields.setdefault("Options", []).append([name, setting] if equals else [name])
+    return {**mount, "TmpfsOptions": fields} if fields else mount
 
 
-def _resolve_named_volume(mount: Mount, names: StackContext, where: str, checks: bool) -> None:
+def _resolve_named_volume(mount: Mount, names: StackContext, where: str, must_exist: bool) -> None:
     """Set the full name, labels and driver of a named volume on `mount`."""
     name = mount["Source"]
     mount["Source"] = names.resolve_name("volumes", name, where)
-    place = f"volumes.{name}"
-    entry = check_keys(names.compose["volumes"][name], _VOLUME_KEYS, place)
+    path = f"volumes.{name}"
+    entry = check_keys(names.compose["volumes"][name], _VOLUME_KEYS, path)
     options = mount.setdefault("VolumeOptions", {})
-    wanted = translate_volume_options(entry, place)
-    if is_external(entry, place):
-        if checks:
+    extra_labels = translate_volume_options(entry, path)
+    if is_external(entry, path):
+        if must_exist:
             options["Labels"] = {EXTERNAL_LABEL: ""}
         return
     options["Labels"] = {
         **options.get("Labels", {}),
-        **as_labels(entry.get("labels"), f"{place}.labels"),
+        **as_labels(entry.get("labels"), f"{path}.labels"),
         **names.labels,
     }
-    options["Labels"] |= wanted
+    options["Labels"] |= extra_labels
     if entry.get("driver") or entry.get("driver_opts"):
-        given = as_labels(entry.get("driver_opts"), f"{place}.driver_opts")
-        options["DriverConfig"] = {"Name": as_str(entry.get("driver"), place) or "local", "Options": given}
+        driver_opts = as_labels(entry.get("driver_opts"), f"{path}.driver_opts")
+        options["DriverConfig"] = {"Name": as_str(entry.get("driver"), path) or "local", "Options": driver_opts}

@@ -46,11 +46,11 @@ class StackContext:
         if entry is None:
             if section == "networks" and name == "default":
                 return self.scoped_name(name)
-            is_folder = "/" in name and section == "volumes"
-            advice = f": write ./{name} for a folder" if is_folder else did_you_mean(name, self.compose[section])
-            raise ComposeError(where, f"{section[:-1]} {name!r} is not defined under {section}{advice}")
-        own = external_name(entry, name) if is_external(entry, f"{section}.{name}") else entry.get("name")
-        return str(own) if own else self.scoped_name(name)
+            is_path = "/" in name and section == "volumes"
+            hint = f": write ./{name} for a folder" if is_path else did_you_mean(name, self.compose[section])
+            raise ComposeError(where, f"{section[:-1]} {name!r} is not defined under {section}{hint}")
+        explicit = external_name(entry, name) if is_external(entry, f"{section}.{name}") else entry.get("name")
+        return str(explicit) if explicit else self.scoped_name(name)
 
     def scoped_name(self, name: str) -> str:
         return f"{self.stack}_{name}"

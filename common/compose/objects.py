@@ -33,20 +33,20 @@ def managed_networks(names: StackContext) -> list[str]:
     for name, service in names.compose["services"].items():
         if local_network_mode(service):
             continue
-        given = service.get("networks")
-        used |= set(given if isinstance(given, dict) else as_str_list(given, f"services.{name}.networks")) or {
+        value = service.get("networks")
+        used |= set(value if isinstance(value, dict) else as_str_list(value, f"services.{name}.networks")) or {
             "default"
         }
-    known = names.compose["networks"]
-    there = sorted(used & {*known, "default"})  # undefined networks are reported on their service
-    return [name for name in there if not is_external(known.get(name, {}), f"networks.{name}")]
+    defined = names.compose["networks"]
+    keys = sorted(used & {*defined, "default"})  # undefined networks are reported on their service
+    return [name for name in keys if not is_external(defined.get(name, {}), f"networks.{name}")]
 
 
 def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> Request:
     """Build the body of POST /networks/create."""
     where = f"networks.{name}"
-    given = check_keys(entry, _NETWORK_KEYS, where)
-    driver = as_str(given.get("driver"), f"{where}.driver") or "overlay"
+    config = check_keys(entry, _NETWORK_KEYS, where)
+    driver = as_str(config.get("driver"), f"{where}.driver") or "overlay"
     if driver == "bridge":
         names.notes.append(f"Ignoring {where}.driver: an overlay does the same for containers on one node and on many")
     elif driver != "overlay":
@@ -59,31 +59,31 @@ def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> 
     request: Request = {
         "Name": names.resolve_name("networks", name, where),
         "Driver": "overlay",
-        "Labels": {**as_labels(given.get("labels"), f"{where}.labels"), **names.labels},
-        **{field: True for field, value in map_fields(given, _BOOLEAN_FIELDS, where).items() if value},
+        "Labels": {**as_labels(config.get("labels"), f"{where}.labels"), **names.labels},
+        **{field: True for field, value in map_fields(config, _BOOLEAN_FIELDS, where).items() if value},
     }
-    if not as_bool(given.get("enable_ipv4", True), f"{where}.enable_ipv4"):
+    if not as_bool(config.get("enable_ipv4", True), f"{where}.enable_ipv4"):
         request["EnableIPv4"] = False
-    options = as_labels(given.get("driver_opts"), f"{where}.driver_opts")
+    options = as_labels(config.get("driver_opts"), f"{where}.driver_opts")
     if driver == "bridge":
         options.pop("com.docker.network.bridge.name", "")
     if options:
         request["Options"] = options
-    if given.get("ipam"):
-        request["IPAM"] = _ipam(given["ipam"], f"{where}.ipam")
+    if config.get("ipam"):
+        request["IPAM"] = _ipam(config["ipam"], f"{where}.ipam")
     return request
 
 
 def _ipam(value: Any, where: str) -> Request:
-    given = check_keys(value, ("driver", "config", "options"), where)
+    entry = check_keys(value, ("driver", "config", "options"), where)
     pools = [
-        check_keys(pool, _POOL_FIELDS, f"{where}.config") for pool in as_list(given.get("config"), f"{where}.config")
+        check_keys(pool, _POOL_FIELDS, f"{where}.config") for pool in as_list(entry.get("config"), f"{where}.config")
     ]
     request: Request = {
-        "Driver": as_str(given.get("driver"), f"{where}.driver") or "default",
+        "Driver": as_str(entry.get("driver"), f"{where}.driver") or "default",
         "Config": [map_fields(pool, _POOL_FIELDS, f"{where}.config") for pool in pools],
     }
-    options = as_labels(given.get("options"), f"{where}.options")
+    options = as_labels(entry.get("options"), f"{where}.options")
     return {**request, "Options": options} if options else request
 
 
@@ -95,12 +95,12 @@ def managed_files(section: str, names: StackContext) -> list[str]:
 def translate_file(section: str, name: str, entry: dict[str, Any], names: StackContext) -> Request:
     """Build the body of POST /secrets/create or /configs/create, without the data, which is not part of a project."""
     where = f"{section}.{name}"
-    given = check_keys(entry, (*_FILE_KEYS, *UNSUPPORTED_SECRET_KEYS) if section == "secrets" else _FILE_KEYS, where)
-    reject_unsupported(given, UNSUPPORTED_SECRET_KEYS, where)
+    config = check_keys(entry, (*_FILE_KEYS, *UNSUPPORTED_SECRET_KEYS) if section == "secrets" else _FILE_KEYS, where)
+    reject_unsupported(config, UNSUPPORTED_SECRET_KEYS, where)
     request: Request = {
         "Name": names.resolve_name(section, name, where),
-        "Labels": {**as_labels(given.get("labels"), f"{where}.labels"), **names.labels},
+        "Labels": {**as_labels(config.get("labels"), f"{where}.labels"), **names.labels},
     }
-    if given.get("template_driver"):
-        request["Templating"] = {"Name": as_str(given["template_driver"], where)}
+    if config.get("template_driver"):
+        request["Templating"] = {"Name": as_str(config["template_driver"], where)}
     return request

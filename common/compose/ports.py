@@ -15,8 +15,8 @@ def translate_ports(value: Any, where: str) -> list[dict[str, Any]]:
     """Translate one entry, either `8080:80` or a map. A range produces several ports."""
     if not isinstance(value, dict):
         return parse_with(parse_service_ports, value, where)
-    given = check_keys(value, (*_PORT_KEYS, "name", "app_protocol"), where)
-    kept = {key: as_str(given[key], f"{where}.{key}") for key in _PORT_KEYS if given.get(key) is not None}
-    found = parse_with(parse_service_ports, ",".join(f"{key.replace('_', '-')}={kept[key]}" for key in kept), where)
-    name = as_str(given.get("name"), f"{where}.name")
-    return [{**port, "Name": name} for port in found] if name else found
+    entry = check_keys(value, (*_PORT_KEYS, "name", "app_protocol"), where)
+    fields = {key: as_str(entry[key], f"{where}.{key}") for key in _PORT_KEYS if entry.get(key) is not None}
+    ports = parse_with(parse_service_ports, ",".join(f"{key.replace('_', '-')}={fields[key]}" for key in fields), where)
+    name = as_str(entry.get("name"), f"{where}.name")
+    return [{**port, "Name": name} for port in ports] if name else ports

@@ -28,18 +28,18 @@ class TranslatedProject(NamedTuple):
 
 def translate_project(stack: str, project: Sections) -> TranslatedProject:
     names = StackContext(stack, {section: project.get(section, {}) for section in SECTIONS})
-    work = _Translator(names)
+    translator = _Translator(names)
     return TranslatedProject(
-        work.translate_section("services", lambda: names.compose["services"], service_spec),
-        work.translate_section("networks", lambda: objects.managed_networks(names), objects.translate_network),
-        work.translate_section(
+        translator.translate_section("services", lambda: names.compose["services"], service_spec),
+        translator.translate_section("networks", lambda: objects.managed_networks(names), objects.translate_network),
+        translator.translate_section(
             "secrets", lambda: objects.managed_files("secrets", names), partial(objects.translate_file, "secrets")
         ),
-        work.translate_section(
+        translator.translate_section(
             "configs", lambda: objects.managed_files("configs", names), partial(objects.translate_file, "configs")
         ),
         names.notes,
-        work.errors,
+        translator.errors,
     )
 
 
@@ -49,26 +49,29 @@ class _Translator:
         self.errors: list[ComposeError] = []
 
     def translate_section(
-        self, section: str, wanted: Callable[[], Iterable[str]], translate: Callable[[str, Spec, StackContext], Spec]
+        self,
+        section: str,
+        list_names: Callable[[], Iterable[str]],
+        translate: Callable[[str, Spec, StackContext], Spec],
     ) -> Specs:
-        """Translate the entries of a section that `wanted` names."""
+        """Translate the entries of a section that `list_names` names."""
         try:
-            found = {name: self._translate_entry(section, name, translate) for name in wanted()}
-        except ComposeError as fault:
-            self._record_error(fault)
+            specs = {name: self._translate_entry(section, name, translate) for name in list_names()}
+        except ComposeError as error:
+            self._record_error(error)
             return {}
-        return {name: spec for name, spec in found.items() if spec is not None}
+        return {name: spec for name, spec in specs.items() if spec is not None}
 
     def _translate_entry(
         self, section: str, name: str, translate: Callable[[str, Spec, StackContext], Spec]
     ) -> Spec | None:
         entry = self._names.compose[section].get(name, {})
-        spec, faults = collect_errors(entry, f"{section}.{name}", lambda entry: translate(name, entry, self._names))
-        for fault in faults:
-            self._record_error(fault)
+        spec, errors = collect_errors(entry, f"{section}.{name}", lambda entry: translate(name, entry, self._names))
+        for error in errors:
+            self._record_error(error)
         return spec
 
-    def _record_error(self, fault: ComposeError) -> None:
+    def _record_error(self, error: ComposeError) -> None:
         """Record an error once, since several services can fail on the same network."""
-        if fault.message not in {other.message for other in self.errors}:
-            self.errors.append(fault)
+        if error.message not in {other.message for other in self.errors}:
+            self.errors.append(error)

@@ -22,44 +22,46 @@ KEYS = (*_LEGACY_LIMITS, *_LEGACY_RESERVATIONS, "mem_swappiness", "memswap_limit
 
 def translate_resources(value: Any, service: Spec, where: str) -> Spec:
     """Build ResourceRequirements. Values under `deploy` override the legacy keys."""
-    place = f"{where}.deploy.resources"
-    given = check_keys(value, ("limits", "reservations"), place)
-    limits = check_keys(given.get("limits"), _LIMITS, f"{place}.limits")
+    path = f"{where}.deploy.resources"
+    entry = check_keys(value, ("limits", "reservations"), path)
+    limits = check_keys(entry.get("limits"), _LIMITS, f"{path}.limits")
     reserved = check_keys(
-        given.get("reservations"), (*_RESERVATIONS, "generic_resources", "devices"), f"{place}.reservations"
+        entry.get("reservations"), (*_RESERVATIONS, "generic_resources", "devices"), f"{path}.reservations"
     )
-    found = {
-        "Limits": map_fields(service, _LEGACY_LIMITS, where) | map_fields(limits, _LIMITS, f"{place}.limits"),
+    resources = {
+        "Limits": map_fields(service, _LEGACY_LIMITS, where) | map_fields(limits, _LIMITS, f"{path}.limits"),
         "Reservations": map_fields(service, _LEGACY_RESERVATIONS, where)
-        | map_fields(reserved, _RESERVATIONS, f"{place}.reservations"),
+        | map_fields(reserved, _RESERVATIONS, f"{path}.reservations"),
     }
     if reserved.get("generic_resources"):
-        found["Reservations"]["GenericResources"] = _generic_resources(
-            reserved["generic_resources"], f"{place}.reservations"
+        resources["Reservations"]["GenericResources"] = _generic_resources(
+            reserved["generic_resources"], f"{path}.reservations"
         )
-    return {name: amounts for name, amounts in found.items() if amounts} | _swap(service, found["Limits"], where)
+    return {name: amounts for name, amounts in resources.items() if amounts} | _swap(
+        service, resources["Limits"], where
+    )
 
 
 def _swap(service: Spec, limits: Spec, where: str) -> Spec:
     """Translate the swap settings. `memswap_limit` is memory plus swap; 0 means unset and -1 unlimited."""
-    found = map_fields(service, {"mem_swappiness": ("MemorySwappiness", as_int)}, where)
-    given = as_str(service.get("memswap_limit"), f"{where}.memswap_limit")
-    if given in ("", "0"):
-        return found
-    if given == "-1":
-        return {**found, "SwapBytes": -1}
+    fields = map_fields(service, {"mem_swappiness": ("MemorySwappiness", as_int)}, where)
+    text = as_str(service.get("memswap_limit"), f"{where}.memswap_limit")
+    if text in ("", "0"):
+        return fields
+    if text == "-1":
+        return {**fields, "SwapBytes": -1}
     memory = limits.get("MemoryBytes", 0)
-    if not 0 < memory <= (both := as_size(given, f"{where}.memswap_limit")):
+    if not 0 < memory <= (total := as_size(text, f"{where}.memswap_limit")):
         raise ComposeError(
             f"{where}.memswap_limit", "it counts memory and swap together: set mem_limit too, to no more than that"
         )
-    return {**found, "SwapBytes": both - memory}
+    return {**fields, "SwapBytes": total - memory}
 
 
 def _generic_resources(value: Any, where: str) -> list[Spec]:
     where = f"{where}.generic_resources"
-    found = [check_keys(item, ("discrete_resource_spec",), where) for item in as_list(value, where)]
-    specs = [check_keys(item.get("discrete_resource_spec"), ("kind", "value"), where) for item in found]
+    items = [check_keys(item, ("discrete_resource_spec",), where) for item in as_list(value, where)]
+    specs = [check_keys(item.get("discrete_resource_spec"), ("kind", "value"), where) for item in items]
     return [
         {"DiscreteResourceSpec": {"Kind": as_str(spec.get("kind"), where), "Value": as_int(spec.get("value"), where)}}
         for spec in specs

@@ -33,8 +33,8 @@ def resolve_scalar(text: str) -> Scalar:
             number = -number
         if -1 << 63 <= number < 1 << 64:
             return number
-    found = float(plain) if _FLOAT.fullmatch(plain) else inf
-    return text if isinf(found) else found
+    value = float(plain) if _FLOAT.fullmatch(plain) else inf
+    return text if isinf(value) else value
 
 
 def format_scalar(value: Scalar) -> str:

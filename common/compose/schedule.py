@@ -17,5 +17,5 @@ KEYS: dict[str, tuple[str, ValueParser]] = {
 
 def translate_schedule(value: Any, where: str) -> dict[str, Any]:
     """Translate a map or a bare cron expression such as `0 3 * * *`. Return {} if there is no schedule."""
-    given = {"cron": value} if isinstance(value, str) and value else value
-    return map_fields(check_keys(given, KEYS, where), KEYS, where)
+    entry = {"cron": value} if isinstance(value, str) and value else value
+    return map_fields(check_keys(entry, KEYS, where), KEYS, where)

@@ -101,8 +101,8 @@ def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
     parse_watch_rules(service.get("develop"), f"{where}.develop")
     report_ignored_keys(service, names, where)
     deploy = with_x_aliases(check_keys(service.get("deploy"), _DEPLOY_KEYS, f"{where}.deploy"), ("autoscale",))
-    own = check_map(service.get(EXTENSION_KEY), f"{where}.{EXTENSION_KEY}")
-    times = translate_schedule(own.get("schedule"), f"{where}.{EXTENSION_KEY}.schedule")
+    extension = check_map(service.get(EXTENSION_KEY), f"{where}.{EXTENSION_KEY}")
+    schedule = translate_schedule(extension.get("schedule"), f"{where}.{EXTENSION_KEY}.schedule")
     spec: Spec = {
         "Name": names.scoped_name(name),
         "Labels": {
@@ -115,29 +115,31 @@ def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
             "Networks": translate_attachments(name, service, names, where),
             **_task_template(deploy, service, names, where, awaited=name in names.dependency_graph.must_complete),
         },
-        "Mode": _mode(deploy, service.get("scale"), f"{where}.deploy", "replicated-job" if times else "replicated"),
+        "Mode": _mode(deploy, service.get("scale"), f"{where}.deploy", "replicated-job" if schedule else "replicated"),
         "EndpointSpec": _endpoint(deploy, service, names, where),
     }
-    if times:
-        spec["Schedule"] = times
-    if web := translate_routes(own.get("web"), names, f"{where}.{EXTENSION_KEY}.web"):
+    if schedule:
+        spec["Schedule"] = schedule
+    if web := translate_routes(extension.get("web"), names, f"{where}.{EXTENSION_KEY}.web"):
         spec["Web"] = web
-    if own.get("one_by_one") is not None and as_bool(own["one_by_one"], f"{where}.{EXTENSION_KEY}.one_by_one"):
+    if extension.get("one_by_one") is not None and as_bool(
+        extension["one_by_one"], f"{where}.{EXTENSION_KEY}.one_by_one"
+    ):
         spec["OneByOne"] = True
     if deploy.get("autoscale") is not None:
-        given = check_keys(deploy["autoscale"], _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
-        spec["Autoscale"] = map_fields(given, _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
-    if needs := translate_dependencies(name, service.get("depends_on"), names, where):
-        spec["DependsOn"] = needs
+        entry = check_keys(deploy["autoscale"], _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
+        spec["Autoscale"] = map_fields(entry, _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
+    if dependencies := translate_dependencies(name, service.get("depends_on"), names, where):
+        spec["DependsOn"] = dependencies
     parse_each(
         service.get("expose"), f"{where}.expose", lambda port, at: parse_with(parse_exposed, port, at) if port else []
     )
     for key, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if deploy.get(key) is not None:
-            more = () if key == "rollback_config" else (*_CANARY_FIELDS,)
-            given = with_x_aliases(check_keys(deploy[key], (*_ROLLOUT_FIELDS, *more), f"{where}.deploy.{key}"), more)
-            spec[field] = map_fields(given, _ROLLOUT_FIELDS, f"{where}.deploy.{key}")
-            if canary := map_fields(given, _CANARY_FIELDS, f"{where}.deploy.{key}"):
+            extra = () if key == "rollback_config" else (*_CANARY_FIELDS,)
+            entry = with_x_aliases(check_keys(deploy[key], (*_ROLLOUT_FIELDS, *extra), f"{where}.deploy.{key}"), extra)
+            spec[field] = map_fields(entry, _ROLLOUT_FIELDS, f"{where}.deploy.{key}")
+            if canary := map_fields(entry, _CANARY_FIELDS, f"{where}.deploy.{key}"):
                 if "Tasks" not in canary:
                     raise ComposeError(
                         f"{where}.deploy.{key}.then", "canary is needed, too: how many tasks are updated first"
@@ -175,8 +177,8 @@ def _enforce_single_writer(spec: Spec, service: Spec, names: StackContext, where
 
 def _conflicting_volume(spec: Spec, mounts: list[Spec]) -> str:
     """Return the name of a volume for which managers would reject start-first, or an empty string."""
-    found = single_writer_mounts(msgspec.convert(spec["Mode"], ServiceMode), msgspec.convert(mounts, list[Mount]))
-    return next((mount.source for mount in found), "")
+    conflicts = single_writer_mounts(msgspec.convert(spec["Mode"], ServiceMode), msgspec.convert(mounts, list[Mount]))
+    return next((mount.source for mount in conflicts), "")
 
 
 def _mode(deploy: Spec, scale: Any, where: str, default: str) -> Spec:
@@ -210,40 +212,40 @@ def _task_template(deploy: Spec, service: Spec, names: StackContext, where: str,
     return {name: value for name, value in template.items() if value}
 
 
-def _restart_policy(value: Any, short: Any, where: str, *, awaited: bool) -> Spec:
+def _restart_policy(value: Any, restart: Any, where: str, *, awaited: bool) -> Spec:
     """Translate `deploy.restart_policy`, falling back to `restart`. A service whose completion is `awaited` must be allowed to exit."""
     if value is not None:
-        place = f"{where}.deploy.restart_policy"
-        return map_fields(check_keys(value, _RESTART_FIELDS, place), _RESTART_FIELDS, place)
-    if short is None:
+        path = f"{where}.deploy.restart_policy"
+        return map_fields(check_keys(value, _RESTART_FIELDS, path), _RESTART_FIELDS, path)
+    if restart is None:
         return {"Condition": "on-failure"} if awaited else {}
     # YAML 1.1 tools turn an unquoted `no` into false.
-    policy = parse_with(parse_restart, "no" if short is False else short, f"{where}.restart")
+    policy = parse_with(parse_restart, "no" if restart is False else restart, f"{where}.restart")
     if policy["Name"] not in _RESTART_CONDITIONS:
         return {"Condition": "none"} if awaited else {}
     attempts = policy.get("MaximumRetryCount")
     return {"Condition": _RESTART_CONDITIONS[policy["Name"]], **({"MaxAttempts": attempts} if attempts else {})}
 
 
-def _pin(given: Any) -> Spec:
+def _pin(pin: Any) -> Spec:
     """Translate the pin that normalization added for the node that holds the service's bind-mounted directories."""
-    if not isinstance(given, dict):
+    if not isinstance(pin, dict):
         return {}
-    return {"Pinned": {"NodeID": given["id"], "Reason": given["reason"]}}
+    return {"Pinned": {"NodeID": pin["id"], "Reason": pin["reason"]}}
 
 
 def _placement(value: Any, platform: Any, where: str) -> Spec:
-    place = f"{where}.deploy.placement"
-    given = check_keys(value, ("constraints", "preferences", "max_replicas_per_node"), place)
+    path = f"{where}.deploy.placement"
+    entry = check_keys(value, ("constraints", "preferences", "max_replicas_per_node"), path)
     placement: Spec = {}
-    if given.get("constraints"):
-        placement["Constraints"] = as_str_list(given["constraints"], f"{place}.constraints")
-    if given.get("preferences"):
-        found = [check_keys(p, ("spread",), f"{place}.preferences") for p in as_list(given["preferences"], place)]
-        spreads = [as_str(preference.get("spread"), f"{place}.preferences") for preference in found]
+    if entry.get("constraints"):
+        placement["Constraints"] = as_str_list(entry["constraints"], f"{path}.constraints")
+    if entry.get("preferences"):
+        items = [check_keys(p, ("spread",), f"{path}.preferences") for p in as_list(entry["preferences"], path)]
+        spreads = [as_str(preference.get("spread"), f"{path}.preferences") for preference in items]
         placement["Preferences"] = [{"Spread": {"SpreadDescriptor": spread}} for spread in spreads]
-    if given.get("max_replicas_per_node"):
-        placement["MaxReplicas"] = as_uint(given["max_replicas_per_node"], f"{place}.max_replicas_per_node")
+    if entry.get("max_replicas_per_node"):
+        placement["MaxReplicas"] = as_uint(entry["max_replicas_per_node"], f"{path}.max_replicas_per_node")
     if platform:
         system, _, architecture = as_str(platform, f"{where}.platform").partition("/")
         placement["Platforms"] = [{"OS": system, "Architecture": architecture.partition("/")[0]}]
@@ -251,11 +253,11 @@ def _placement(value: Any, platform: Any, where: str) -> Spec:
 
 
 def _endpoint(deploy: Spec, service: Spec, names: StackContext, where: str) -> Spec:
-    place = f"{where}.ports"
-    given = parse_each(service.get("ports"), place, translate_ports)
-    if given and local_network_mode(service):
-        names.notes.append(f"Ignoring {place}: with network_mode {service['network_mode']} there is nothing to publish")
-        given = []
-    found = sorted(chain.from_iterable(given), key=lambda port: int(port.get("PublishedPort", 0)))
+    path = f"{where}.ports"
+    entries = parse_each(service.get("ports"), path, translate_ports)
+    if entries and local_network_mode(service):
+        names.notes.append(f"Ignoring {path}: with network_mode {service['network_mode']} there is nothing to publish")
+        entries = []
+    ports = sorted(chain.from_iterable(entries), key=lambda port: int(port.get("PublishedPort", 0)))
     mode = as_str(deploy.get("endpoint_mode"), f"{where}.deploy.endpoint_mode").lower()
-    return {**({"Mode": mode} if mode else {}), "Ports": found}
+    return {**({"Mode": mode} if mode else {}), "Ports": ports}

@@ -10,5 +10,5 @@ from common.model.service import CONTINUE, TaskSpec
 
 def keeps_running_unhealthy(labels: Mapping[str, str] | None, template: TaskSpec | None) -> bool:
     """Return whether a task keeps running when its health check fails. `labels` are the service's."""
-    wish = template.container_spec.on_unhealthy if template and template.container_spec else ""
-    return wish == CONTINUE or (not wish and COMPOSE_MODE_LABEL in (labels or ()))
+    action = template.container_spec.on_unhealthy if template and template.container_spec else ""
+    return action == CONTINUE or (not action and COMPOSE_MODE_LABEL in (labels or ()))

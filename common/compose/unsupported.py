@@ -34,10 +34,10 @@ IGNORED_KEYS: Mapping[str, str] = {
 }
 
 
-def reject_unsupported(given: Mapping[str, Any], reasons: Mapping[str, str], where: str) -> None:
+def reject_unsupported(entry: Mapping[str, Any], reasons: Mapping[str, str], where: str) -> None:
     """Raise ComposeError for the first unsupported key that is set."""
     for key, reason in reasons.items():
-        if given.get(key) not in (None, False, [], {}):
+        if entry.get(key) not in (None, False, [], {}):
             raise ComposeError(f"{where}.{key}" if where else key, f"cannot be kept: {reason}")
 
 

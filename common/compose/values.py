@@ -32,18 +32,18 @@ def as_pairs(value: Any, where: str) -> dict[str, str | None]:
     """Convert {a: 1} or ["a=1"] to {"a": "1"}. A name without a value maps to None."""
     if isinstance(value, dict):
         return {key: None if item is None else as_str(item, f"{where}.{key}") for key, item in value.items()}
-    given = as_list(value, where)
-    for place, item in enumerate(given):
+    items = as_list(value, where)
+    for index, item in enumerate(items):
         if isinstance(item, dict):
             raise ComposeError(
-                where, "write NAME=VALUE behind a dash, or NAME: VALUE without one", at=f"{where}[{place}]"
+                where, "write NAME=VALUE behind a dash, or NAME: VALUE without one", at=f"{where}[{index}]"
             )
-    split = (as_str(item, where).partition("=") for item in given)
-    return {key: found if equals else None for key, equals, found in split}
+    split = (as_str(item, where).partition("=") for item in items)
+    return {key: text if equals else None for key, equals, text in split}
 
 
 def as_labels(value: Any, where: str) -> dict[str, str]:
-    return {key: found or "" for key, found in as_pairs(value, where).items()}
+    return {key: text or "" for key, text in as_pairs(value, where).items()}
 
 
 def as_str(value: Any, where: str) -> str:
@@ -53,15 +53,15 @@ def as_str(value: Any, where: str) -> str:
 
 
 def as_bool(value: Any, where: str) -> bool:
-    found = _BOOLEANS.get(as_str(value, where).lower())
-    if found is None:
+    flag = _BOOLEANS.get(as_str(value, where).lower())
+    if flag is None:
         raise ComposeError(where, f"true or false is needed, not {value!r}")
-    return found
+    return flag
 
 
 def as_int(value: Any, where: str, allowed: range = INT64) -> int:
     return _check_range(
-        parse_with(lambda given: parse_int_field(where.rpartition(".")[2], given), value, where), where, allowed
+        parse_with(lambda text: parse_int_field(where.rpartition(".")[2], text), value, where), where, allowed
     )
 
 
@@ -71,27 +71,27 @@ def as_uint(value: Any, where: str) -> int:
 
 def as_file_mode(value: Any, where: str) -> int:
     """Parse a file mode. YAML has already converted an unquoted 0440, but not a quoted one."""
-    mode = value if type(value) is int else parse_with(lambda given: parse_int_field("mode", given, 8), value, where)
+    mode = value if type(value) is int else parse_with(lambda text: parse_int_field("mode", text, 8), value, where)
     return _check_range(mode, where, UINT32)
 
 
-def _check_range(found: int, where: str, allowed: range) -> int:
-    if wrong := range_violation(found, allowed):
-        raise ComposeError(where, wrong)
-    return found
+def _check_range(number: int, where: str, allowed: range) -> int:
+    if violation := range_violation(number, allowed):
+        raise ComposeError(where, violation)
+    return number
 
 
 def as_float(value: Any, where: str) -> float:
     with suppress(ValueError):
-        if isfinite(found := float(as_str(value, where))):
-            return found
+        if isfinite(number := float(as_str(value, where))):
+            return number
     raise ComposeError(where, f"a number is needed, not {value!r}")
 
 
 def as_hosts(value: Any, where: str) -> list[str]:
     """Return `extra_hosts` as NAME:ADDRESS strings. A host may have a list of addresses, or comma-separated ones."""
     if isinstance(value, dict):
-        value = [f"{name}:{ip}" for name, found in value.items() for ip in as_str_list(found, where)]
+        value = [f"{name}:{ip}" for name, ips in value.items() for ip in as_str_list(ips, where)]
     split = (_HOST.fullmatch(host) for host in as_str_list(value, where))
     return [f"{host[1]}{address}" for host in split if host for address in host[2].split(",")]
 
@@ -112,10 +112,10 @@ def as_str_list(value: Any, where: str) -> list[str]:
         return []
     if not isinstance(value, list):
         return [as_str(value, where)]
-    for place, item in enumerate(value):
+    for index, item in enumerate(value):
         if isinstance(item, dict):
             raise ComposeError(
-                where, "a text is needed, not a map: leave out the dash, or the colon", at=f"{where}[{place}]"
+                where, "a text is needed, not a map: leave out the dash, or the colon", at=f"{where}[{index}]"
             )
     return [as_str(item, where) for item in value]
 
@@ -131,15 +131,15 @@ def as_list(value: Any, where: str) -> list[Any]:
 
 def parse_each(value: Any, where: str, parse: Callable[[Any, str], T]) -> list[T]:
     """Parse each item of a list, passing its path to `parse`."""
-    given = enumerate(as_list(value, where))
-    return [parse(item, f"{where}[{place}]") for place, item in given if item is not REMOVED_ITEM]
+    items = enumerate(as_list(value, where))
+    return [parse(item, f"{where}[{index}]") for index, item in items if item is not REMOVED_ITEM]
 
 
 def parse_with(parse: Callable[[str], T], value: Any, where: str) -> T:
     """Apply a parser from common/notation, converting its ValueError to a ComposeError."""
-    given = as_str(value, where)
+    text = as_str(value, where)
     try:
-        return parse(given)
+        return parse(text)
     except ValueError as error:
         raise ComposeError(where, f"{error}") from None
 
@@ -156,10 +156,8 @@ def as_cpus(value: Any, where: str) -> int:
     return parse_with(parse_cpus, value, where)
 
 
-def map_fields(given: Mapping[str, Any], table: Mapping[str, tuple[str, ValueParser]], where: str) -> dict[str, Any]:
+def map_fields(entry: Mapping[str, Any], table: Mapping[str, tuple[str, ValueParser]], where: str) -> dict[str, Any]:
     """Convert the non-null keys that `table` lists to API fields. A table entry looks like {"retries": ("Retries", as_int)}."""
     return {
-        name: reader(given[key], f"{where}.{key}")
-        for key, (name, reader) in table.items()
-        if given.get(key) is not None
+        name: parse(entry[key], f"{where}.{key}") for key, (name, parse) in table.items() if entry.get(key) is not None
     }

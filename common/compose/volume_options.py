@@ -40,29 +40,29 @@ _KEYS: dict[str, tuple[str, ValueParser]] = {
 
 def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str]:
     """Return the mount labels for the volume entry at path `where`. Raises ComposeError."""
-    place = f"{where}.x-shoal"
-    own = check_keys(entry.get("x-shoal"), ("empty", *_KEYS), place)
-    found: dict[str, str] = map_fields(own, _KEYS, place)
-    for label, value in found.items():
+    path = f"{where}.x-shoal"
+    options = check_keys(entry.get("x-shoal"), ("empty", *_KEYS), path)
+    labels: dict[str, str] = map_fields(options, _KEYS, path)
+    for label, value in labels.items():
         try:
             parse_placement_spec("", {label: value})
         except ValueError as error:
             key = label.removeprefix(LABEL_PREFIX)
-            raise ComposeError(f"{place}.{key}", str(error).removeprefix(f"{label}: ")) from None
-    for other, why in (("driver_opts", "what they lead to is on no node"), ("external", "write its `name` instead")):
-        if found and entry.get(other):
-            raise ComposeError(place, f"{', '.join(own)} cannot stand beside {other}: {why}")
-    return {**found, **_empty_policy_labels(own, found, place)}
+            raise ComposeError(f"{path}.{key}", str(error).removeprefix(f"{label}: ")) from None
+    for other, reason in (("driver_opts", "what they lead to is on no node"), ("external", "write its `name` instead")):
+        if labels and entry.get(other):
+            raise ComposeError(path, f"{', '.join(options)} cannot stand beside {other}: {reason}")
+    return {**labels, **_empty_policy_labels(options, labels, path)}
 
 
-def _empty_policy_labels(own: dict[str, Any], found: dict[str, str], place: str) -> dict[str, str]:
-    wish = as_str(own.get("empty"), f"{place}.empty")
-    if wish not in ("", EMPTY_ALLOWED):
-        raise ComposeError(f"{place}.empty", f"{wish!r} is not known: write {EMPTY_ALLOWED}, or leave it out")
-    if wish and found.keys() == {f"{LABEL_PREFIX}after"}:
+def _empty_policy_labels(options: dict[str, Any], labels: dict[str, str], where: str) -> dict[str, str]:
+    policy = as_str(options.get("empty"), f"{where}.empty")
+    if policy not in ("", EMPTY_ALLOWED):
+        raise ComposeError(f"{where}.empty", f"{policy!r} is not known: write {EMPTY_ALLOWED}, or leave it out")
+    if policy and labels.keys() == {f"{LABEL_PREFIX}after"}:
         return {f"{LABEL_PREFIX}anew": "on"}
-    if wish and found:
+    if policy and labels:
         raise ComposeError(
-            f"{place}.empty", "a volume with which tasks may begin empty has no data to keep: leave one out"
+            f"{where}.empty", "a volume with which tasks may begin empty has no data to keep: leave one out"
         )
-    return {EMPTY_LABEL: EMPTY_ALLOWED} if wish else {}
+    return {EMPTY_LABEL: EMPTY_ALLOWED} if policy else {}

@@ -55,16 +55,16 @@ def translate_routes(value: Any, names: StackContext, where: str) -> list[dict[s
 def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, Any]:
     if not isinstance(value, dict):
         return parse_with(parse_route, value, where)
-    given = check_keys(value, ("address", *ROUTE_SETTINGS), where)
-    if not given.get("address"):
+    entry = check_keys(value, ("address", *ROUTE_SETTINGS), where)
+    if not entry.get("address"):
         raise ComposeError(where, "an address is needed, as {address: shop.example.com}")
-    found = parse_with(parse_route, given["address"], f"{where}.address")
+    route = parse_with(parse_route, entry["address"], f"{where}.address")
     for key, (field, kind) in ROUTE_SETTINGS.items():
-        if given.get(key) is not None:
-            found[field] = _PARSERS[kind](given[key], f"{where}.{key}")
+        if entry.get(key) is not None:
+            route[field] = _PARSERS[kind](entry[key], f"{where}.{key}")
             if section := _REFERENCE_SECTIONS.get(key):
-                found[field] = _resolve_references(found[field], section, names, f"{where}.{key}")
-    return found
+                route[field] = _resolve_references(route[field], section, names, f"{where}.{key}")
+    return route
 
 
 def _resolve_references(value: Any, section: str, names: StackContext, where: str) -> Any:

@@ -31,7 +31,7 @@ def resolve_volumes(compose: Compose) -> dict[str, Entry]:
 
 def first_relative_source(name: str, compose: Compose) -> str:
     """Return the first directory that the service mounts by a relative or `~` path, or an empty string."""
-    return next((folder for folder in _host_directories(name, compose) if folder and not folder.startswith("/")), "")
+    return next((source for source in _host_directories(name, compose) if source and not source.startswith("/")), "")
 
 
 def _mount_entries(name: str, compose: Compose) -> list[Any]:
@@ -55,11 +55,11 @@ def _relative_bind_options(name: str, compose: Compose) -> dict[str, str]:
 
 
 def _resolve_mount(value: Any, compose: Compose, where: str) -> Entry:
-    given = expand_mount(value, where)
-    if given.get("type") != "bind" or not given.get("source"):
-        return given
-    source = compose.resolve_path(as_str(given["source"], f"{where}.source"))
+    mount = expand_mount(value, where)
+    if mount.get("type") != "bind" or not mount.get("source"):
+        return mount
+    source = compose.resolve_path(as_str(mount["source"], f"{where}.source"))
     if compose.as_project and not source.endswith(".sock"):  # never create a directory for a missing socket
-        bind = check_map(given.get("bind"), f"{where}.bind")
-        given = {**given, "bind": {"create_host_path": True, **bind}}
-    return {**given, "source": source}
+        bind = check_map(mount.get("bind"), f"{where}.bind")
+        mount = {**mount, "bind": {"create_host_path": True, **bind}}
+    return {**mount, "source": source}

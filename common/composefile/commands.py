@@ -34,6 +34,6 @@ def split_command(command: str, where: str, *, as_project: bool) -> list[str]:
         if token.lastgroup in ("space", "end", None):
             words, word = [*words, *([] if word is None else [word])], None
         else:
-            found = token[token.lastgroup]
-            word = (word or "") + (_ESCAPE.sub(r"\1", found) if token.lastgroup == "double" else found)
+            text = token[token.lastgroup]
+            word = (word or "") + (_ESCAPE.sub(r"\1", text) if token.lastgroup == "double" else text)
     return [*words, *([] if word is None else [word])]

@@ -41,27 +41,27 @@ def apply_compose_mode(service: Entry, compose: Compose, where: str) -> Entry:
             f"{mode} cannot be kept: the other container may be on another node. Leave it out, and the service reaches others by itself, "
             "not through that container",
         )
-    found = {**deduplicate_entries(service, where), "deploy": _deploy_with_restart_policy(service, f"{where}.deploy")}
+    result = {**deduplicate_entries(service, where), "deploy": _deploy_with_restart_policy(service, f"{where}.deploy")}
     for section in ("secrets", "configs"):
-        if isinstance(given := found.get(section), list):
-            found[section] = [_preserve_executable(entry, section, compose, f"{where}.{section}") for entry in given]
+        if isinstance(entries := result.get(section), list):
+            result[section] = [_preserve_executable(entry, section, compose, f"{where}.{section}") for entry in entries]
     if service.get("links"):
-        found["depends_on"] = _dependencies_with_links(service, compose, where)
+        result["depends_on"] = _dependencies_with_links(service, compose, where)
     if service.get("entrypoint") in ("", []) and service.get("command"):
-        found["entrypoint"] = [""]  # clears the image's entrypoint; an empty list would keep it
-    return found
+        result["entrypoint"] = [""]  # clears the image's entrypoint; an empty list would keep it
+    return result
 
 
 def _preserve_executable(entry: Any, section: str, compose: Compose, where: str) -> Any:
     """Make a secret or config executable in the container if its source file is, unless the service sets a mode."""
-    given = entry if isinstance(entry, dict) else {"source": entry}
-    known = compose[section].get(as_str(given.get("source"), where))
-    path = known.get("file") if isinstance(known, dict) else None
-    if given.get("mode") is not None or not isinstance(path, str):
+    reference = entry if isinstance(entry, dict) else {"source": entry}
+    definition = compose[section].get(as_str(reference.get("source"), where))
+    path = definition.get("file") if isinstance(definition, dict) else None
+    if reference.get("mode") is not None or not isinstance(path, str):
         return entry
     with suppress(OSError):  # reported later, when the file is read
         if os.stat(compose.resolve_path(path)).st_mode & 0o111:
-            return {**given, "mode": 0o555}
+            return {**reference, "mode": 0o555}
     return entry
 
 
@@ -75,7 +75,7 @@ def check_dependencies(service: Entry, services: Mapping[str, Entry], where: str
     """Raise ComposeError if the service requires or links to a service that is not defined."""
     links = [link.partition(":")[0] for link in as_str_list(service.get("links"), f"{where}.links")]
     awaited = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
-    required = [name for name, given in awaited.items() if _is_required(given, f"{where}.depends_on.{name}")]
+    required = [name for name, options in awaited.items() if _is_required(options, f"{where}.depends_on.{name}")]
     for key, names in (("depends_on", required), ("links", links)):
         for name in names:
             if name not in services:
@@ -90,17 +90,17 @@ def _is_required(options: Any, where: str) -> bool:
 def _dependencies_with_links(service: Entry, compose: Compose, where: str) -> Entry:
     """Return `depends_on` plus the dependencies that `links` implies."""
     links = (link.partition(":")[0] for link in as_str_list(service["links"], f"{where}.links"))
-    own = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
-    return {**{name: _LINK_DEPENDENCY for name in links if name in compose["services"]}, **own}
+    declared = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
+    return {**{name: _LINK_DEPENDENCY for name in links if name in compose["services"]}, **declared}
 
 
 def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
     """Return `deploy` with an explicit restart policy. Docker Compose does not restart containers by default."""
     deploy = with_compose_label(service, where)
-    policy, short = deploy.get("restart_policy"), service.get("restart")
+    policy, restart = deploy.get("restart_policy"), service.get("restart")
     if isinstance(policy, dict):
-        known = _RESTART_CONDITIONS.get(as_str(policy.get("condition"), f"{where}.restart_policy.condition"))
-        return {**deploy, "restart_policy": {**policy, "condition": known}} if known else deploy
-    if policy is None and short in (None, "", "no", False) and not str(deploy.get("mode")).endswith("-job"):
+        condition = _RESTART_CONDITIONS.get(as_str(policy.get("condition"), f"{where}.restart_policy.condition"))
+        return {**deploy, "restart_policy": {**policy, "condition": condition}} if condition else deploy
+    if policy is None and restart in (None, "", "no", False) and not str(deploy.get("mode")).endswith("-job"):
         return {**deploy, "restart_policy": {"condition": "none"}}
     return deploy

@@ -20,9 +20,9 @@ def read_contents(compose: Compose, only: Collection[str] = ()) -> Contents:
     return {section: _read_section(compose, section, skippable_files(compose, section, only)) for section in SECTIONS}
 
 
-def _read_section(compose: Compose, section: str, left_out: Collection[str]) -> dict[str, bytes]:
-    own = (name for name, entry in compose[section].items() if not is_external(entry, f"{section}.{name}"))
-    return {name: read_content(compose, section, name) for name in own if name not in left_out}
+def _read_section(compose: Compose, section: str, skipped: Collection[str]) -> dict[str, bytes]:
+    managed = (name for name, entry in compose[section].items() if not is_external(entry, f"{section}.{name}"))
+    return {name: read_content(compose, section, name) for name in managed if name not in skipped}
 
 
 def skippable_files(compose: Compose, section: str, only: Collection[str] = ()) -> set[str]:
@@ -38,8 +38,8 @@ def skippable_files(compose: Compose, section: str, only: Collection[str] = ()) 
     return {name for name, entry in compose[section].items() if name not in used and _is_missing(entry, compose)}
 
 
-def _is_missing(given: dict[str, Any], compose: Compose) -> bool:
-    variable, path = given.get("environment"), given.get("file")
+def _is_missing(entry: dict[str, Any], compose: Compose) -> bool:
+    variable, path = entry.get("environment"), entry.get("file")
     return (
         variable not in compose.env
         if variable
@@ -49,17 +49,17 @@ def _is_missing(given: dict[str, Any], compose: Compose) -> bool:
 
 def read_content(compose: Compose, section: str, name: str) -> bytes:
     """Read the data of one secret or config. Raises ComposeError."""
-    given, where = compose[section][name], f"{section}.{name}"
-    if given.get("content") is not None:
-        return as_str(given["content"], f"{where}.content").encode()
-    if given.get("environment") is not None:
-        variable = as_str(given["environment"], f"{where}.environment")
+    entry, where = compose[section][name], f"{section}.{name}"
+    if entry.get("content") is not None:
+        return as_str(entry["content"], f"{where}.content").encode()
+    if entry.get("environment") is not None:
+        variable = as_str(entry["environment"], f"{where}.environment")
         if variable not in compose.env:
             raise ComposeError(where, f"the environment variable {variable} is not set", at=f"{where}.environment")
         return compose.env[variable].encode()
-    if given.get("file") is None:
+    if entry.get("file") is None:
         raise ComposeError(where, "file, environment, content or external is required")
-    path = as_str(given["file"], f"{where}.file")
+    path = as_str(entry["file"], f"{where}.file")
     try:
         with open(compose.resolve_path(path), "rb") as file:
             return file.read()

@@ -51,14 +51,14 @@ class Document(NamedTuple):
     def find(self, path: str) -> tuple[int, int]:
         """Resolve as much as possible of a path such as `services.web.ports[0]`. Return the resolved length and the line number."""
         value: Any = self.content
-        done = line = 0
-        while found := first_path_segment(value, path[done:]):
-            key, length = found
+        offset = line = 0
+        while segment := first_path_segment(value, path[offset:]):
+            key, length = segment
             line = self.lines.get(id(value), {}).get(key, line)
-            done += length
+            offset += length
             value = value[key]
             value = value.value if isinstance(value, Override) else value
-        return done, line
+        return offset, line
 
     def location(self, path: str) -> str:
         """Return the location of `path` as a message prefix, such as `compose.yaml, line 3`."""
@@ -73,22 +73,22 @@ def parse_documents(text: str, name: str) -> list[Document]:
     loader = getattr(yaml, "CLoader", yaml.Loader)
     try:
         builder = _Builder(name)
-        found = list(builder.build(yaml.parse(text, Loader=loader)))
+        roots = list(builder.build(yaml.parse(text, Loader=loader)))
     except yaml.MarkedYAMLError as error:
         raise _syntax_error(error, text, name) from None
     except yaml.YAMLError as error:
         raise InvalidArgument(f"{name} is no valid YAML: {error}") from None
-    for content in found:
+    for content in roots:
         if not isinstance(content, dict):
             raise InvalidArgument(f"{name}: a map with `services` is needed")
-    return [Document(name, content, builder.lines) for content in found]
+    return [Document(name, content, builder.lines) for content in roots]
 
 
 def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidArgument:
-    found = explain_yaml_error(text, error)
-    if found is None:
+    hint = explain_yaml_error(text, error)
+    if hint is None:
         return InvalidArgument(f"{name} is no valid YAML: {error}")
-    return YamlSyntaxError(f"{name}, line {found.line}: {found.sentence}", format_excerpt(text, found.line))
+    return YamlSyntaxError(f"{name}, line {hint.line}: {hint.sentence}", format_excerpt(text, hint.line))
 
 
 class _OpenCollection:
@@ -166,20 +166,20 @@ class _Builder:
         self._add_value(event, value, depth)
 
     def _missing_anchor_message(self, name: str) -> str:
-        near = closest_match(name, self._anchors)
-        return f"has no &{name} above it" + (f": did you mean *{near}?" if near else "")
+        closest = closest_match(name, self._anchors)
+        return f"has no &{name} above it" + (f": did you mean *{closest}?" if closest else "")
 
     def _close(self, event: Any) -> None:
-        done = self._stack.pop()
-        if isinstance(done.value, dict):
-            for source in done.merged:
+        closed = self._stack.pop()
+        if isinstance(closed.value, dict):
+            for source in closed.merged:
                 for key, value in source.items():
-                    if key not in done.value:
-                        done.value[key] = value
-                        done.lines[key] = self.lines[id(source)][key]
-        self.lines[id(done.value)] = done.lines
-        self._record_anchor(done, done.value, self._count - done.count_at_start, done.depth)
-        self._add_value(event, _apply_tag(done.tag, done.value), done.depth, done.line)
+                    if key not in closed.value:
+                        closed.value[key] = value
+                        closed.lines[key] = self.lines[id(source)][key]
+        self.lines[id(closed.value)] = closed.lines
+        self._record_anchor(closed, closed.value, self._count - closed.count_at_start, closed.depth)
+        self._add_value(event, _apply_tag(closed.tag, closed.value), closed.depth, closed.line)
 
     def _record_anchor(self, anchored: Any, value: Any, count: int, depth: int) -> None:
         if anchored.anchor:
@@ -206,10 +206,10 @@ class _Builder:
             container.key = None
 
     def _merge_sources(self, event: Any, value: Any) -> list[dict[str, Any]]:
-        found = value if isinstance(value, list) else [value]
-        if not all(isinstance(source, dict) for source in found):
+        sources = value if isinstance(value, list) else [value]
+        if not all(isinstance(source, dict) for source in sources):
             raise self._error(event, "<< takes a map, or a list of maps")
-        return found
+        return sources
 
     def _check_limits(self, event: Any, depth: int) -> None:
         if depth > MAX_COMPOSE_DEPTH:
@@ -219,8 +219,8 @@ class _Builder:
                 event, f"the file has more than {MAX_COMPOSE_VALUES} values, its aliases (*name) written out"
             )
 
-    def _error(self, event: Any, what: str) -> InvalidArgument:
-        return InvalidArgument(f"{self._name}, line {event.start_mark.line + 1}: {what}")
+    def _error(self, event: Any, message: str) -> InvalidArgument:
+        return InvalidArgument(f"{self._name}, line {event.start_mark.line + 1}: {message}")
 
 
 def _apply_tag(tag: str | None, value: Any) -> Any:

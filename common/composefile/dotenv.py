@@ -26,11 +26,11 @@ _ESCAPED = {**dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True)), '"': '"', "\\
 def read_dotenv(
     path: str,
     env: Mapping[str, str],
-    before: Mapping[str, str] | None = None,
+    base: Mapping[str, str] | None = None,
     unset: UnsetCallback = ignore_unset,
     budget: ExpansionBudget | None = None,
 ) -> dict[str, str]:
-    """Read a file of NAME=VALUE lines and return its variables merged over `before`. Raises InvalidArgument.
+    """Read a file of NAME=VALUE lines and return its variables merged over `base`. Raises InvalidArgument.
 
     Quotes preserve spaces and newlines, and single quotes also disable interpolation. References and bare names are looked up in
     `env` first.
@@ -39,15 +39,15 @@ def read_dotenv(
         text = read_text(path)
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"cannot read {path}: {getattr(error, 'strerror', None) or error}") from None
-    found, line = {**(before or {})}, 1
-    known, budget = ChainMap({**env}, found), budget or ExpansionBudget()
+    variables, line = {**(base or {})}, 1
+    scope, budget = ChainMap({**env}, variables), budget or ExpansionBudget()
     for token in _TOKEN.finditer(text):
         if token["wrong"]:
             raise InvalidArgument(f"{path}, line {line}: {_explain_error(text.splitlines()[line - 1])}")
-        if token["name"] and (value := _parse_value(token, known, f"{path}, line {line}", unset, budget)) is not None:
-            found[token["name"]] = value
+        if token["name"] and (value := _parse_value(token, scope, f"{path}, line {line}", unset, budget)) is not None:
+            variables[token["name"]] = value
         line += token[0].count("\n")
-    return found
+    return variables
 
 
 def _explain_error(line: str) -> str:
@@ -61,13 +61,13 @@ def _explain_error(line: str) -> str:
 
 
 def _parse_value(
-    token: re.Match[str], known: Mapping[str, str], where: str, unset: UnsetCallback, budget: ExpansionBudget
+    token: re.Match[str], scope: Mapping[str, str], where: str, unset: UnsetCallback, budget: ExpansionBudget
 ) -> str | None:
     if (plain := token["plain"]) is not None:
-        return str(interpolate(plain.partition(" #")[0].rstrip(), known, where, unset=unset, budget=budget))
+        return str(interpolate(plain.partition(" #")[0].rstrip(), scope, where, unset=unset, budget=budget))
     if (double := token["double"]) is not None:
-        return str(interpolate(_ESCAPE.sub(_unescape, double), known, where, unset=unset, budget=budget))
-    return known.get(token["name"]) if token["single"] is None else token["single"].replace("\\'", "'")
+        return str(interpolate(_ESCAPE.sub(_unescape, double), scope, where, unset=unset, budget=budget))
+    return scope.get(token["name"]) if token["single"] is None else token["single"].replace("\\'", "'")
 
 
 def _unescape(escape: re.Match[str]) -> str:

@@ -24,43 +24,43 @@ def resolve_environment(service: Entry, compose: Compose, where: str) -> dict[st
     A name without a value is looked up in the project's variables. If it is not set there, it maps to None, which unsets the
     image's variable.
     """
-    own, found = as_pairs(service.get("environment"), f"{where}.environment"), dict[str, str]()
-    known = {**{name: value for name, value in own.items() if value is not None}, **compose.env}
+    inline, loaded = as_pairs(service.get("environment"), f"{where}.environment"), dict[str, str]()
+    scope = {**{name: value for name, value in inline.items() if value is not None}, **compose.env}
     files = [*_env_files(service.get("env_file"), compose, f"{where}.env_file")]
     at = f"{where}.{'env_file' if files else 'environment'}"
     try:
         for path, raw in files:
-            found |= (
-                as_labels(collect_environment([path], (), compose.env), at) if raw else read_dotenv(path, known, found)
+            loaded |= (
+                as_labels(collect_environment([path], (), compose.env), at) if raw else read_dotenv(path, scope, loaded)
             )
-            compose.budget.add_characters(sum(map(len, found.values())), at)
-        given = [name if value is None else f"{name}={value}" for name, value in own.items()]
-        settings = as_labels(collect_environment((), given, compose.env), at)
+            compose.budget.add_characters(sum(map(len, loaded.values())), at)
+        pairs = [name if value is None else f"{name}={value}" for name, value in inline.items()]
+        settings = as_labels(collect_environment((), pairs, compose.env), at)
     except (ValueError, InvalidArgument) as error:
         raise ComposeError(where, str(error), at=at) from None
-    return {**found, **own, **settings} if compose.as_project else {**own, **found, **settings}
+    return {**loaded, **inline, **settings} if compose.as_project else {**inline, **loaded, **settings}
 
 
 def _env_files(value: Any, compose: Compose, where: str) -> Iterator[tuple[str, bool]]:
     """Yield the path of each file that exists or is required, and whether to read it in raw format."""
     for item in value if isinstance(value, list) else [value] if value else []:
-        given = check_keys(item if isinstance(item, dict) else {"path": item}, ("path", "required", "format"), where)
-        if (form := as_str(given.get("format"), where)) not in ("", "raw"):
+        entry = check_keys(item if isinstance(item, dict) else {"path": item}, ("path", "required", "format"), where)
+        if (form := as_str(entry.get("format"), where)) not in ("", "raw"):
             raise ComposeError(f"{where}.format", f"unknown format {form!r}: use raw, or leave it out")
-        path = compose.resolve_path(as_str(given.get("path"), where))
-        if as_bool(given.get("required", True), f"{where}.required") or os.path.exists(path):
+        path = compose.resolve_path(as_str(entry.get("path"), where))
+        if as_bool(entry.get("required", True), f"{where}.required") or os.path.exists(path):
             yield path, bool(form) or not compose.as_project
 
 
 def resolve_labels(service: Entry, compose: Compose, where: str) -> dict[str, str]:
-    own, found = as_labels(service.get("labels"), f"{where}.labels"), dict[str, str]()
+    inline, loaded = as_labels(service.get("labels"), f"{where}.labels"), dict[str, str]()
     files = [compose.resolve_path(path) for path in as_str_list(service["label_file"], f"{where}.label_file")]
     try:
         if not compose.as_project:
-            return labels_of(files, own.items())
+            return labels_of(files, inline.items())
         for path in files:
-            found = read_dotenv(path, {}, found)
-            compose.budget.add_characters(sum(map(len, found.values())), f"{where}.label_file")
+            loaded = read_dotenv(path, {}, loaded)
+            compose.budget.add_characters(sum(map(len, loaded.values())), f"{where}.label_file")
     except (ValueError, InvalidArgument) as error:
         raise ComposeError(f"{where}.label_file", str(error)) from None
-    return found | own
+    return loaded | inline

@@ -26,7 +26,7 @@ DocumentReader = Callable[[str, Mapping[str, str]], list[Content]]  # returns a 
 
 
 class IncludeResolver:
-    """Resolves the references of one file. `folder` is the base for its relative paths."""
+    """Resolves the references of one file. `directory` is the base for its relative paths."""
 
     def __init__(
         self,
@@ -42,11 +42,13 @@ class IncludeResolver:
         """Return the document with `extends` and `include` resolved. Raises ComposeError, and any error from reading a file."""
         services = content.get("services")
         if isinstance(services, dict):
-            known: Content = {}
-            found = {name: self._resolve_extends(name, service, services, known) for name, service in services.items()}
-            content = {**content, "services": found}
-        for place, entry in enumerate(as_list(content.get("include"), "include")):
-            content = _merge_include(content, self._load_include(entry, f"include[{place}]"), f"include[{place}]")
+            cache: Content = {}
+            resolved = {
+                name: self._resolve_extends(name, service, services, cache) for name, service in services.items()
+            }
+            content = {**content, "services": resolved}
+        for index, entry in enumerate(as_list(content.get("include"), "include")):
+            content = _merge_include(content, self._load_include(entry, f"include[{index}]"), f"include[{index}]")
         return {key: value for key, value in content.items() if key != "include"}
 
     def _enter_file(self, path: str, where: str) -> tuple[str, tuple[str, ...]]:
@@ -59,138 +61,138 @@ class IncludeResolver:
 
     def _load_include(self, entry: Any, where: str) -> Content:
         self._budget.add_include(where)
-        given = entry if isinstance(entry, dict) else {"path": entry}
-        given = check_keys(given, ("path", "project_directory", "env_file"), where)
-        paths = [self._enter_file(path, where)[0] for path in as_str_list(given.get("path"), f"{where}.path")]
+        config = entry if isinstance(entry, dict) else {"path": entry}
+        config = check_keys(config, ("path", "project_directory", "env_file"), where)
+        paths = [self._enter_file(path, where)[0] for path in as_str_list(config.get("path"), f"{where}.path")]
         if not paths:
             raise ComposeError(where, "path is required", at=f"{where}.path")
-        own = as_str(given.get("project_directory"), f"{where}.project_directory")
-        folder = os.path.normpath(os.path.join(self._directory, own)) if own else os.path.dirname(paths[0])
+        explicit = as_str(config.get("project_directory"), f"{where}.project_directory")
+        directory = os.path.normpath(os.path.join(self._directory, explicit)) if explicit else os.path.dirname(paths[0])
         files = [
-            os.path.join(self._directory, path) for path in as_str_list(given.get("env_file"), f"{where}.env_file")
+            os.path.join(self._directory, path) for path in as_str_list(config.get("env_file"), f"{where}.env_file")
         ]
         env: dict[str, str] = {}
-        for file in files or filter(os.path.exists, [os.path.join(folder, ".env")]):
+        for file in files or filter(os.path.exists, [os.path.join(directory, ".env")]):
             env = read_dotenv(file, self._env, env, budget=self._budget)
         env |= self._env
         merged: Content = {}
         for path in paths:
-            parts = IncludeResolver(self._read, env, folder, self._budget, (*self._file_chain, path))
+            resolver = IncludeResolver(self._read, env, directory, self._budget, (*self._file_chain, path))
             for content in self._read(path, env):
-                merged = merge(merged, parts.resolve(content))
-        return _rebase_project(merged, os.path.relpath(folder, self._directory))
+                merged = merge(merged, resolver.resolve(content))
+        return _rebase_project(merged, os.path.relpath(directory, self._directory))
 
     def _resolve_extends(
-        self, name: str, service: Any, services: Content, known: Content, way: tuple[str, ...] = ()
+        self, name: str, service: Any, services: Content, cache: Content, chain: tuple[str, ...] = ()
     ) -> Any:
-        """Merge a service over the one it extends. `way` is the chain of services in this document so far, and `known` caches results."""
+        """Merge a service over the one it extends. `chain` is the chain of services in this document so far, and `cache` caches results."""
         if not isinstance(service, dict) or service.get("extends") is None:
             return service
-        if name in known:
-            return known[name]
+        if name in cache:
+            return cache[name]
         where = f"services.{name}.extends"
-        given = service["extends"]
-        given = check_keys(given if isinstance(given, dict) else {"service": given}, ("service", "file"), where)
-        other = as_str(given.get("service"), f"{where}.service")
-        if given.get("file") is not None:
-            base = self._load_base_service(other, as_str(given["file"], f"{where}.file"), where)
-        elif other in (*way, name):
+        extends = service["extends"]
+        extends = check_keys(extends if isinstance(extends, dict) else {"service": extends}, ("service", "file"), where)
+        base_name = as_str(extends.get("service"), f"{where}.service")
+        if extends.get("file") is not None:
+            base = self._load_base_service(base_name, as_str(extends["file"], f"{where}.file"), where)
+        elif base_name in (*chain, name):
             raise ComposeError(where, f"{name} would extend itself")
-        elif other in services:
-            if len(way) >= _MAX_EXTENDS_CHAIN:
+        elif base_name in services:
+            if len(chain) >= _MAX_EXTENDS_CHAIN:
                 raise ComposeError(where, f"more than {_MAX_EXTENDS_CHAIN} services extend one another in a row")
-            base = self._resolve_extends(other, services[other], services, known, (*way, name))
+            base = self._resolve_extends(base_name, services[base_name], services, cache, (*chain, name))
         else:
-            raise ComposeError(where, f"service {other!r} is not in this file{did_you_mean(other, services)}")
-        own = {key: value for key, value in service.items() if key != "extends"}
-        known[name] = merge({"services": {name: base}}, {"services": {name: own}})["services"][name]
-        self._budget.add_values(known[name], where)
-        return known[name]
+            raise ComposeError(where, f"service {base_name!r} is not in this file{did_you_mean(base_name, services)}")
+        overrides = {key: value for key, value in service.items() if key != "extends"}
+        cache[name] = merge({"services": {name: base}}, {"services": {name: overrides}})["services"][name]
+        self._budget.add_values(cache[name], where)
+        return cache[name]
 
     def _load_base_service(self, name: str, file: str, where: str) -> Any:
-        path, way = self._enter_file(file, where)
-        folder = os.path.dirname(path)
-        parts = IncludeResolver(self._read, self._env, folder, self._budget, way)
+        path, chain = self._enter_file(file, where)
+        directory = os.path.dirname(path)
+        resolver = IncludeResolver(self._read, self._env, directory, self._budget, chain)
         for content in self._read(path, self._env):
             services = content.get("services")
             if isinstance(services, dict) and isinstance(services.get(name), dict):
-                found = parts._resolve_extends(name, services[name], services, {})
-                return _rebase_service(found, os.path.relpath(folder, self._directory))
+                service = resolver._resolve_extends(name, services[name], services, {})
+                return _rebase_service(service, os.path.relpath(directory, self._directory))
         raise ComposeError(where, f"{file} has no service {name!r}")
 
 
-def _merge_include(content: Content, part: Content, where: str) -> Content:
+def _merge_include(content: Content, included: Content, where: str) -> Content:
     """Add an included project. An object that both define must be identical."""
-    joined = dict(content)
+    merged = dict(content)
     for section in SECTIONS:
-        own, more = content.get(section) or {}, part.get(section) or {}
-        if both := [name for name in more if name in own and more[name] != own[name]]:
-            raise ComposeError(where, f"{section}.{both[0]} is in this file already, and is another one there")
-        if more:
-            joined[section] = {**own, **more}
-    return joined
+        existing, added = content.get(section) or {}, included.get(section) or {}
+        if conflicts := [name for name in added if name in existing and added[name] != existing[name]]:
+            raise ComposeError(where, f"{section}.{conflicts[0]} is in this file already, and is another one there")
+        if added:
+            merged[section] = {**existing, **added}
+    return merged
 
 
-def _rebase_project(content: Content, folder: str) -> Content:
-    services = {name: _rebase_service(service, folder) for name, service in (content.get("services") or {}).items()}
+def _rebase_project(content: Content, base: str) -> Content:
+    services = {name: _rebase_service(service, base) for name, service in (content.get("services") or {}).items()}
     files = {
-        section: {name: _rebase_keys(entry, ("file",), folder) for name, entry in (content.get(section) or {}).items()}
+        section: {name: _rebase_keys(entry, ("file",), base) for name, entry in (content.get(section) or {}).items()}
         for section in ("secrets", "configs")
     }
     return {**content, "services": services, **files}
 
 
-def _rebase_service(service: Any, folder: str) -> Any:
-    """Return the service with `folder` prepended to its relative paths."""
+def _rebase_service(service: Any, base: str) -> Any:
+    """Return the service with `base` prepended to its relative paths."""
     if not isinstance(service, dict):
         return service
-    found = _rebase_keys(service, ("env_file", "label_file"), folder)
+    rebased = _rebase_keys(service, ("env_file", "label_file"), base)
     if service.get("develop"):
-        found["develop"] = _rebase_keys(service["develop"], ("watch",), folder)
+        rebased["develop"] = _rebase_keys(service["develop"], ("watch",), base)
     if isinstance(volumes := service.get("volumes"), list):
-        found["volumes"] = [_rebase_volume(volume, folder) for volume in volumes]
+        rebased["volumes"] = [_rebase_volume(volume, base) for volume in volumes]
     if isinstance(build := service.get("build"), str):
-        found["build"] = _rebase_path(build, folder)
+        rebased["build"] = _rebase_path(build, base)
     elif isinstance(build, dict):
-        found["build"] = _rebase_build(build, folder)
-    return found
+        rebased["build"] = _rebase_build(build, base)
+    return rebased
 
 
-def _rebase_build(build: Content, folder: str) -> Content:
-    found = {**build, "context": _rebase_path(build.get("context") or ".", folder)}
+def _rebase_build(build: Content, base: str) -> Content:
+    rebased = {**build, "context": _rebase_path(build.get("context") or ".", base)}
     for key in ("additional_contexts", "ssh"):
-        if isinstance(given := build.get(key), dict | list):
-            found[key] = {name: _rebase_path(place, folder) for name, place in as_pairs(given, key).items()}
-    return found
+        if isinstance(value := build.get(key), dict | list):
+            rebased[key] = {name: _rebase_path(path, base) for name, path in as_pairs(value, key).items()}
+    return rebased
 
 
-def _rebase_keys(entry: Any, keys: tuple[str, ...], folder: str) -> Any:
+def _rebase_keys(entry: Any, keys: tuple[str, ...], base: str) -> Any:
     if not isinstance(entry, dict):
         return entry
-    return {**entry, **{key: _rebase_paths(entry[key], folder) for key in keys if entry.get(key) is not None}}
+    return {**entry, **{key: _rebase_paths(entry[key], base) for key in keys if entry.get(key) is not None}}
 
 
-def _rebase_paths(value: Any, folder: str) -> Any:
+def _rebase_paths(value: Any, base: str) -> Any:
     """Rebase a path, a list of paths, or maps with a `path` key."""
     if isinstance(value, list):
-        return [_rebase_paths(item, folder) for item in value]
+        return [_rebase_paths(item, base) for item in value]
     return (
-        {**value, "path": _rebase_path(value.get("path"), folder)}
+        {**value, "path": _rebase_path(value.get("path"), base)}
         if isinstance(value, dict)
-        else _rebase_path(value, folder)
+        else _rebase_path(value, base)
     )
 
 
-def _rebase_volume(value: Any, folder: str) -> Any:
+def _rebase_volume(value: Any, base: str) -> Any:
     if isinstance(value, dict):
-        bound = value.get("type") == "bind" and value.get("source") is not None
-        return {**value, "source": _rebase_path(value["source"], folder)} if bound else value
-    return _rebase_path(value, folder) if isinstance(value, str) and value.startswith(".") else value
+        is_bind = value.get("type") == "bind" and value.get("source") is not None
+        return {**value, "source": _rebase_path(value["source"], base)} if is_bind else value
+    return _rebase_path(value, base) if isinstance(value, str) and value.startswith(".") else value
 
 
-def _rebase_path(value: Any, folder: str) -> Any:
-    if not isinstance(value, str) or value.startswith(("/", "~")) or not is_local_context(value) or folder == ".":
+def _rebase_path(value: Any, base: str) -> Any:
+    if not isinstance(value, str) or value.startswith(("/", "~")) or not is_local_context(value) or base == ".":
         return value
     path, colon, rest = value.partition(":")
-    moved = os.path.normpath(os.path.join(folder, path))
-    return f"{moved if moved.startswith('..') else f'./{moved}'}{colon}{rest}"
+    rebased = os.path.normpath(os.path.join(base, path))
+    return f"{rebased if rebased.startswith('..') else f'./{rebased}'}{colon}{rest}"

@@ -22,12 +22,12 @@ _BRACE = re.compile(r"[{}]")
 UnsetCallback = Callable[[str, str], None]  # called with the name of an unset variable and the path that uses it
 
 
-def ignore_unset(name: str, place: str) -> None:
+def ignore_unset(name: str, location: str) -> None:
     """Do nothing; this is the default UnsetCallback."""
 
 
-def unset_warning(name: str, place: str) -> str:
-    return f"{place}: {name} is not set, so it is empty (a $ itself is $$)"
+def unset_warning(name: str, location: str) -> str:
+    return f"{location}: {name} is not set, so it is empty (a $ itself is $$)"
 
 
 def interpolate(
@@ -70,7 +70,7 @@ class _Interpolator(NamedTuple):
         if isinstance(value, dict):
             return {key: self.substitute(item, f"{path}.{key}" if path else key) for key, item in value.items()}
         if isinstance(value, list):
-            return [self.substitute(item, f"{path}[{number}]") for number, item in enumerate(value)]
+            return [self.substitute(item, f"{path}[{index}]") for index, item in enumerate(value)]
         return Override(self.substitute(value.value, path)) if isinstance(value, Override) else value
 
     def _expand(self, text: str, path: str, depth: int) -> str:
@@ -93,28 +93,28 @@ class _Interpolator(NamedTuple):
         return "".join([*parts, text[position:]])
 
     def _lookup(self, name: str, path: str) -> str:
-        found = self.env.get(name)
-        if found is None:
+        value = self.env.get(name)
+        if value is None:
             self.unset(name, path)
-        return self.budget.add_substitution(found or "", path)
+        return self.budget.add_substitution(value or "", path)
 
-    def _expand_braced(self, inside: str, path: str, depth: int) -> str:
-        match = _NAME.match(inside)
-        if match is None or (match[2] is None and match.end() < len(inside)):
+    def _expand_braced(self, body: str, path: str, depth: int) -> str:
+        match = _NAME.match(body)
+        if match is None or (match[2] is None and match.end() < len(body)):
             raise _syntax_error(path)
-        name, operator, rest = match[1], match[2] or "", inside[match.end() :]
+        name, operator, rest = match[1], match[2] or "", body[match.end() :]
         if not operator:
             return self._lookup(name, path)
-        found = self.env.get(name)
-        given = bool(found) if operator.startswith(":") else found is not None
+        value = self.env.get(name)
+        is_set = bool(value) if operator.startswith(":") else value is not None
         if operator.endswith("+"):
-            return self._expand(rest, path, depth + 1) if given else ""
-        if given:
-            return self.budget.add_substitution(found or "", path)
-        other = self._expand(rest, path, depth + 1)
+            return self._expand(rest, path, depth + 1) if is_set else ""
+        if is_set:
+            return self.budget.add_substitution(value or "", path)
+        fallback = self._expand(rest, path, depth + 1)
         if operator.endswith("?"):
-            raise ComposeError(path, f"required variable {name} is missing a value: {other or 'set it'}")
-        return other
+            raise ComposeError(path, f"required variable {name} is missing a value: {fallback or 'set it'}")
+        return fallback
 
 
 def _find_closing_brace(text: str, position: int) -> int:

@@ -67,14 +67,14 @@ class Compose:
 
     def with_services(self, services: dict[str, dict[str, Any]]) -> Compose:
         """Return a copy with the services replaced."""
-        found = copy(self)
-        found.sections = {**self.sections, "services": services}
-        return found
+        clone = copy(self)
+        clone.sections = {**self.sections, "services": services}
+        return clone
 
-    def format_error(self, fault: ComposeError) -> str:
+    def format_error(self, error: ComposeError) -> str:
         """Return the error's message with its file and line, naming the unset variable that caused it, if any."""
-        names = [one.name for one in self.unset if one.path == fault.where]
-        return _format_error(self._files, fault) + "".join(f": {name} is not set" for name in names[:1])
+        names = [var.name for var in self.unset if var.path == error.where]
+        return _format_error(self._files, error) + "".join(f": {name} is not set" for name in names[:1])
 
     def location(self, path: str) -> str:
         """Return the file and line that define `path`. If several files do, use the last."""
@@ -88,8 +88,8 @@ class Compose:
     @property
     def warnings(self) -> list[str]:
         """Return one warning for each unset variable."""
-        first = {one.name: one.place for one in reversed(self.unset)}
-        return [unset_warning(name, first[name]) for name in reversed(first)]
+        locations = {var.name: var.place for var in reversed(self.unset)}
+        return [unset_warning(name, locations[name]) for name in reversed(locations)]
 
     def __getitem__(self, section: str) -> dict[str, dict[str, Any]]:
         return self.sections[section]
@@ -107,48 +107,50 @@ def load_compose(
     With `as_project` (compose mode), follow `docker compose` where it differs from `docker stack deploy`, and take the project
     name from COMPOSE_PROJECT_NAME, a file or the directory.
     """
-    named: list[Document] = []  # included and extended files; lower priority for error locations
+    referenced: list[Document] = []  # included and extended files; lower priority for error locations
     unset: list[UnsetVariable] = []
     budget = ExpansionBudget()
-    known: dict[tuple[str, int], tuple[Mapping[str, str], list[dict[str, Any]]]] = {}  # holds env to keep its id valid
+    loaded: dict[tuple[str, int], tuple[Mapping[str, str], list[dict[str, Any]]]] = {}  # holds env to keep its id valid
 
     def interpolate_document(file: Document, env: Mapping[str, str]) -> dict[str, Any]:
         with _locate_errors([file]):
             budget.add_values(file.content, "")
             if not variables:
                 return file.content
-            found: dict[str, Any] = interpolate(
+            result: dict[str, Any] = interpolate(
                 file.content,
                 env,
                 strict=not as_project,
                 unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
                 budget=budget,
             )
-        return found
+        return result
 
     @cache
     def parse_file(path: str) -> list[Document]:
-        found = parse_documents(_read(path), path)
-        named.extend(found)
-        return found
+        result = parse_documents(_read(path), path)
+        referenced.extend(result)
+        return result
 
     def read(path: str, env: Mapping[str, str]) -> list[dict[str, Any]]:
-        if (path, id(env)) not in known:
-            known[path, id(env)] = env, [interpolate_document(file, env) for file in parse_file(path)]
-        return known[path, id(env)][1]
+        if (path, id(env)) not in loaded:
+            loaded[path, id(env)] = env, [interpolate_document(file, env) for file in parse_file(path)]
+        return loaded[path, id(env)][1]
 
-    folder = project_directory(paths)
+    directory = project_directory(paths)
     merged: dict[str, Any] = {}
     files = _read_documents(paths)
     with _locate_errors(files):
         if as_project:
-            env = {**env, "COMPOSE_PROJECT_NAME": _project_name(files, env, folder)}
-        parts = IncludeResolver(read, env, folder, budget)
+            env = {**env, "COMPOSE_PROJECT_NAME": _project_name(files, env, directory)}
+        resolver = IncludeResolver(read, env, directory, budget)
         for file in files:
-            merged = merge(merged, parts.resolve(interpolate_document(file, env)))
+            merged = merge(merged, resolver.resolve(interpolate_document(file, env)))
         sections = _parse_sections(merged)
         name = env["COMPOSE_PROJECT_NAME"] if as_project else as_str(merged.get("name"), "name")
-    return Compose(sections, folder, [*named, *files], name, env, as_project=as_project, unset=unset, budget=budget)
+    return Compose(
+        sections, directory, [*referenced, *files], name, env, as_project=as_project, unset=unset, budget=budget
+    )
 
 
 def read_project_name(paths: Sequence[str], env: Mapping[str, str]) -> str:
@@ -160,8 +162,8 @@ def read_project_name(paths: Sequence[str], env: Mapping[str, str]) -> str:
 
 def read_service_names(paths: Sequence[str]) -> set[str]:
     """Return the service names, even if the rest of the files is invalid. Raises InvalidArgument."""
-    found = [file.content.get("services") for file in _read_documents(paths)]
-    return {name for services in found if isinstance(services, dict) for name in services}
+    sections = [file.content.get("services") for file in _read_documents(paths)]
+    return {name for services in sections if isinstance(services, dict) for name in services}
 
 
 def _read_documents(paths: Sequence[str]) -> list[Document]:
@@ -177,18 +179,18 @@ def _locate_errors(files: Sequence[Document]) -> Iterator[None]:
     """Convert a ComposeError raised in the block to an InvalidArgument with file and line."""
     try:
         yield
-    except ComposeError as fault:
-        raise InvalidArgument(_format_error(files, fault)) from None
+    except ComposeError as error:
+        raise InvalidArgument(_format_error(files, error)) from None
 
 
-def _format_error(files: Sequence[Document], fault: ComposeError) -> str:
-    place = _location(files, fault.where)
-    return f"{place}: {fault.message}" if place else fault.message
+def _format_error(files: Sequence[Document], error: ComposeError) -> str:
+    location = _location(files, error.where)
+    return f"{location}: {error.message}" if location else error.message
 
 
 def _location(files: Sequence[Document], path: str) -> str:
-    found = max(reversed(files), key=lambda file: file.find(path)[0], default=None)
-    return found.location(path) if found else ""
+    best = max(reversed(files), key=lambda file: file.find(path)[0], default=None)
+    return best.location(path) if best else ""
 
 
 def sanitize_project_name(name: str) -> str:
@@ -196,14 +198,14 @@ def sanitize_project_name(name: str) -> str:
     return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
 
-def _project_name(files: Sequence[Document], env: Mapping[str, str], folder: str) -> str:
+def _project_name(files: Sequence[Document], env: Mapping[str, str], directory: str) -> str:
     """Return the project name from the environment, a file or the directory, in that order."""
-    if given := env.get("COMPOSE_PROJECT_NAME"):
-        return given
+    if name := env.get("COMPOSE_PROJECT_NAME"):
+        return name
     merged: dict[str, Any] = {}
     for file in files:
         merged = merge(merged, {"name": interpolate(file.content.get("name"), env, "name")})
-    return as_str(merged.get("name"), "name") or sanitize_project_name(os.path.basename(folder))
+    return as_str(merged.get("name"), "name") or sanitize_project_name(os.path.basename(directory))
 
 
 def _read(path: str) -> str:
@@ -216,15 +218,15 @@ def _read(path: str) -> str:
 
 
 def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, Any]]]:
-    """Raises Fault."""
+    """Validate the top-level keys and return the objects of each section. Raises ComposeError."""
     for key, value in content.items():
         if (
             key not in _TOP_LEVEL_KEYS
             and not key.startswith("x-")
             and (key in container.KEYS or (isinstance(value, dict) and {"image", "build"} & {*value}))
         ):
-            below = "services: and the service's name" if key in container.KEYS else "services:"
-            raise ComposeError("", f"{key!r} is no section of the file: put it under {below}, indented", at=key)
+            parent = "services: and the service's name" if key in container.KEYS else "services:"
+            raise ComposeError("", f"{key!r} is no section of the file: put it under {parent}, indented", at=key)
     check_keys(content, _TOP_LEVEL_KEYS, "")
     reject_unsupported(content, UNSUPPORTED_TOP_KEYS, "")
     sections = {name: _parse_section(content.get(name), name) for name in SECTIONS}
@@ -234,5 +236,5 @@ def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, An
 
 
 def _parse_section(value: Any, name: str) -> dict[str, dict[str, Any]]:
-    found = {key: entry for key, entry in check_map(value, name).items() if not key.startswith("x-")}
-    return {key: check_map(entry, f"{name}.{key}") for key, entry in found.items()}
+    entries = {key: entry for key, entry in check_map(value, name).items() if not key.startswith("x-")}
+    return {key: check_map(entry, f"{name}.{key}") for key, entry in entries.items()}

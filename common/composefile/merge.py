@@ -20,13 +20,13 @@ Path = tuple[str, ...]
 _REPLACED_KEYS = {"command", "entrypoint", "healthcheck.test", "ulimits.*"}
 
 
-def merge(base: Mapping[str, Any], over: Mapping[str, Any], path: Path = ()) -> dict[str, Any]:
-    """Merge `over` into `base`, both located at `path`.
+def merge(base: Mapping[str, Any], override: Mapping[str, Any], path: Path = ()) -> dict[str, Any]:
+    """Merge `override` into `base`, both located at `path`.
 
     Null keeps the existing value, except under `environment`, where it means that the variable comes from the shell.
     """
     result = dict(base)
-    for key, value in over.items():
+    for key, value in override.items():
         if isinstance(value, Override):
             result.pop(key, None)
             result |= _strip_overrides({key: value})
@@ -37,11 +37,11 @@ def merge(base: Mapping[str, Any], over: Mapping[str, Any], path: Path = ()) -> 
 
 def deduplicate_entries(service: Mapping[str, Any], where: str) -> dict[str, Any]:
     """Remove duplicate ports, and keep only the last entry for each target in the container. Raises ComposeError."""
-    found = dict(service)
-    for key, known_by in _DEDUP_IDENTITIES.items():
-        if isinstance(given := service.get(key), list):
-            found[key] = [*{frozenset(known_by(item)): item for item in given}.values()]
-    return found
+    result = dict(service)
+    for key, identity in _DEDUP_IDENTITIES.items():
+        if isinstance(items := service.get(key), list):
+            result[key] = [*{frozenset(identity(item)): item for item in items}.values()]
+    return result
 
 
 def _strip_overrides(value: Any) -> Any:
@@ -55,15 +55,15 @@ def _strip_overrides(value: Any) -> Any:
 
 
 def _merge_value(old: Any, new: Any, path: Path) -> Any:
-    kind = _rule_key(path)
-    if old is None or kind in _REPLACED_KEYS:
+    rule = _rule_key(path)
+    if old is None or rule in _REPLACED_KEYS:
         return _strip_overrides(new)
-    if form := _NORMALIZERS.get(kind):
-        old, new = form(old, ".".join(path)), form(new, ".".join(path))
+    if normalize := _NORMALIZERS.get(rule):
+        old, new = normalize(old, ".".join(path)), normalize(new, ".".join(path))
     if isinstance(old, dict) and isinstance(new, dict):
-        return _strip_overrides(new) if kind == "logging" and _has_different_driver(old, new) else merge(old, new, path)
+        return _strip_overrides(new) if rule == "logging" and _has_different_driver(old, new) else merge(old, new, path)
     if isinstance(old, list) and isinstance(new, list):
-        return _merge_lists(old, _strip_overrides(new), _MERGE_IDENTITIES.get(kind))
+        return _merge_lists(old, _strip_overrides(new), _MERGE_IDENTITIES.get(rule))
     return _strip_overrides(new)
 
 
@@ -77,11 +77,11 @@ def _has_different_driver(old: dict[str, Any], new: dict[str, Any]) -> bool:
     return bool(old.get("driver") and new.get("driver") and old["driver"] != new["driver"])
 
 
-def _merge_lists(old: list[Any], new: list[Any], known_by: Callable[[Any], set[Hashable]] | None) -> list[Any]:
-    if known_by is None:
+def _merge_lists(old: list[Any], new: list[Any], identity: Callable[[Any], set[Hashable]] | None) -> list[Any]:
+    if identity is None:
         return old + [item for item in new if item not in old]
-    taken = {name for item in new for name in known_by(item)}
-    return [item for item in old if taken.isdisjoint(known_by(item))] + new
+    replaced = {name for item in new for name in identity(item)}
+    return [item for item in old if replaced.isdisjoint(identity(item))] + new
 
 
 def _normalize_pairs(value: Any, where: str) -> Any:
@@ -111,10 +111,10 @@ def _normalize_hosts(value: Any, where: str) -> list[str]:
 def _port_identity(value: Any) -> set[Hashable]:
     """Identify a port entry by its published port, or by its target if that is assigned dynamically."""
     try:
-        found = translate_ports(value, "")
+        ports = translate_ports(value, "")
     except ComposeError:
         return {str(value)}
-    return {(port["Protocol"], port.get("PublishedPort") or f"to {port['TargetPort']}") for port in found}
+    return {(port["Protocol"], port.get("PublishedPort") or f"to {port['TargetPort']}") for port in ports}
 
 
 def _target_identity(value: Any) -> set[Hashable]:
@@ -127,8 +127,8 @@ def _target_identity(value: Any) -> set[Hashable]:
 
 def _file_identity(value: Any, folder: str) -> set[Hashable]:
     """Identify a secret or config by its target path, which defaults to a file in `folder`."""
-    given = value if isinstance(value, dict) else {"source": value}
-    return {join(folder, str(given.get("target") or given.get("source")))}
+    entry = value if isinstance(value, dict) else {"source": value}
+    return {join(folder, str(entry.get("target") or entry.get("source")))}
 
 
 def _tmpfs_identity(value: Any) -> set[Hashable]:

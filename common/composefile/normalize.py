@@ -31,104 +31,111 @@ class LocalNode(NamedTuple):
     name: str
 
 
-def normalize_project(compose: Compose, here: LocalNode | None = None) -> Sections:
-    """Return the normalized project. Services that mount relative paths are pinned to the node `here`. Raises ComposeError."""
-    services = {name: _normalize_service(name, compose, here) for name in compose["services"]}
+def normalize_project(compose: Compose, node: LocalNode | None = None) -> Sections:
+    """Return the normalized project. Services that mount relative paths are pinned to the node `node`. Raises ComposeError."""
+    services = {name: _normalize_service(name, compose, node) for name in compose["services"]}
     return {**compose.sections, **_needed_files(compose), "volumes": resolve_volumes(compose), "services": services}
 
 
-def legacy_services(compose: Compose, project: Sections, here: LocalNode | None = None) -> dict[str, Entry]:
+def legacy_services(compose: Compose, project: Sections, node: LocalNode | None = None) -> dict[str, Entry]:
     """Return the services that earlier releases normalized differently from `project`, in that form. Omit those they rejected."""
-    stack, found = copy(compose), dict[str, Entry]()
+    stack, services = copy(compose), dict[str, Entry]()
     stack.as_project = False
     for name, service in project["services"].items():
         with suppress(ComposeError):
-            earlier = _normalize_base(name, stack, here)
-            if {**earlier, "deploy": with_compose_label(earlier, "")} != service:
-                found[name] = earlier
-    return found
+            legacy = _normalize_base(name, stack, node)
+            if {**legacy, "deploy": with_compose_label(legacy, "")} != service:
+                services[name] = legacy
+    return services
 
 
 def apply_profiles(compose: Compose, profiles: str) -> tuple[Compose, list[str]]:
     """Remove the services that `profiles` ("a, b", or "*" for all) does not enable. Return the result and the removed names."""
-    given = [profile.strip() for profile in profiles.split(",")]
-    wanted = {
+    enabled = [profile.strip() for profile in profiles.split(",")]
+    by_service = {
         name: as_str_list(service.get("profiles"), f"services.{name}.profiles")
         for name, service in compose["services"].items()
     }
-    left_out = [name for name, own in wanted.items() if own and "*" not in given and set(own).isdisjoint(given)]
-    services = {name: service for name, service in compose["services"].items() if name not in left_out}
+    disabled = [
+        name
+        for name, declared in by_service.items()
+        if declared and "*" not in enabled and set(declared).isdisjoint(enabled)
+    ]
+    services = {name: service for name, service in compose["services"].items() if name not in disabled}
     if compose.as_project:
         for name, service in services.items():
             check_dependencies(service, compose["services"], f"services.{name}")
     return compose.with_services(
-        {name: _drop_dependencies(service, left_out) for name, service in services.items()}
-    ), left_out
+        {name: _drop_dependencies(service, disabled) for name, service in services.items()}
+    ), disabled
 
 
-def _drop_dependencies(service: Entry, left_out: list[str]) -> Entry:
+def _drop_dependencies(service: Entry, disabled: list[str]) -> Entry:
     """Return `service` without its dependencies on services that are not deployed."""
-    needs = service.get("depends_on")
-    if isinstance(needs, list):
-        return {**service, "depends_on": [name for name in needs if name not in left_out]}
-    if isinstance(needs, dict):
-        return {**service, "depends_on": {name: given for name, given in needs.items() if name not in left_out}}
+    depends_on = service.get("depends_on")
+    if isinstance(depends_on, list):
+        return {**service, "depends_on": [name for name in depends_on if name not in disabled]}
+    if isinstance(depends_on, dict):
+        return {
+            **service,
+            "depends_on": {name: options for name, options in depends_on.items() if name not in disabled},
+        }
     return service
 
 
 def _needed_files(compose: Compose) -> dict[str, dict[str, Entry]]:
-    left_out = {section: skippable_files(compose, section) for section in SECTIONS}
+    skipped = {section: skippable_files(compose, section) for section in SECTIONS}
     return {
         section: {name: entry for name, entry in compose[section].items() if name not in names}
-        for section, names in left_out.items()
+        for section, names in skipped.items()
     }
 
 
-def _normalize_service(name: str, compose: Compose, here: LocalNode | None) -> Entry:
+def _normalize_service(name: str, compose: Compose, node: LocalNode | None) -> Entry:
     where = f"services.{name}"
-    found = _normalize_commands(_normalize_base(name, compose, here), compose, where)
-    return apply_compose_mode(found, compose, where) if compose.as_project else found
+    service = _normalize_commands(_normalize_base(name, compose, node), compose, where)
+    return apply_compose_mode(service, compose, where) if compose.as_project else service
 
 
-def _normalize_base(name: str, compose: Compose, here: LocalNode | None) -> Entry:
+def _normalize_base(name: str, compose: Compose, node: LocalNode | None) -> Entry:
     """Apply the normalization steps that earlier releases also performed."""
     service, where = compose["services"][name], f"services.{name}"
-    found = {key: value for key, value in service.items() if key not in ("env_file", "label_file")}
+    result = {key: value for key, value in service.items() if key not in ("env_file", "label_file")}
     if service.get("environment") or service.get("env_file"):
-        found["environment"] = resolve_environment(service, compose, where)
+        result["environment"] = resolve_environment(service, compose, where)
     if service.get("label_file"):
-        found["labels"] = resolve_labels(service, compose, where)
+        result["labels"] = resolve_labels(service, compose, where)
     if service.get("volumes"):
-        found["volumes"] = resolve_mounts(name, compose)
+        result["volumes"] = resolve_mounts(name, compose)
     if service.get("security_opt"):
-        found["security_opt"] = _normalize_security_opt(service["security_opt"], f"{where}.security_opt")
-    if here and (folder := first_relative_source(name, compose)):
-        found[PINNED_NODE_KEY] = {"id": here.id, "reason": f"{folder} is a folder of node {here.name}"}
-    return found
+        result["security_opt"] = _normalize_security_opt(service["security_opt"], f"{where}.security_opt")
+    if node and (directory := first_relative_source(name, compose)):
+        result[PINNED_NODE_KEY] = {"id": node.id, "reason": f"{directory} is a folder of node {node.name}"}
+    return result
 
 
 def _normalize_commands(entry: Entry, compose: Compose, where: str) -> Entry:
     """Normalize the commands of a service or of one of its lifecycle hooks."""
-    found = dict(entry)
+    result = dict(entry)
     for key in ("command", "entrypoint"):
-        if isinstance(given := entry.get(key), str):
-            found[key] = _normalize_command(given, compose, f"{where}.{key}")
+        if isinstance(command := entry.get(key), str):
+            result[key] = _normalize_command(command, compose, f"{where}.{key}")
     for key in ("post_start", "pre_stop"):
         if isinstance(hooks := entry.get(key), list):
-            places = ((hook, f"{where}.{key}[{n}]") for n, hook in enumerate(hooks))
-            found[key] = [
-                _normalize_commands(hook, compose, at) if isinstance(hook, dict) else hook for hook, at in places
+            located = ((hook, f"{where}.{key}[{n}]") for n, hook in enumerate(hooks))
+            result[key] = [
+                _normalize_commands(hook, compose, at) if isinstance(hook, dict) else hook for hook, at in located
             ]
-    return found
+    return result
 
 
-def _normalize_command(given: str, compose: Compose, where: str) -> str | list[str]:
+def _normalize_command(command: str, compose: Compose, where: str) -> str | list[str]:
     """Keep the string if managers would split it as Docker's clients do. Otherwise, return the arguments."""
-    found = split_command(given, where, as_project=compose.as_project)
+    args = split_command(command, where, as_project=compose.as_project)
     with suppress(ComposeError):
-        if as_command(given, where) == found:
-            return given
-    return found
+        if as_command(command, where) == args:
+            return command
+    return args
 
 
 def _normalize_security_opt(value: Any, where: str) -> list[str]:

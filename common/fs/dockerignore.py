@@ -25,14 +25,14 @@ def decode_dockerignore(data: bytes) -> str:
 
 def parse_dockerignore(text: str) -> tuple[str, ...]:
     """Return the patterns without comments, blank lines and leading slashes. Raises InvalidArgument for invalid UTF-8 or a lone `!`."""
-    found = [_clean(line) for line in text.split("\n") if not line.startswith("#")]
-    for pattern in found:
+    patterns = [_clean(line) for line in text.split("\n") if not line.startswith("#")]
+    for pattern in patterns:
         if not pattern.isascii() and not _is_valid_utf8(pattern):
             raise InvalidArgument(
                 f"the .dockerignore is not saved as UTF-8 but as another encoding, as Windows-1252 (cp1252): {pattern!a} fits no name. "
                 "Save it as UTF-8, or write ? for the letter"
             )
-    return tuple(pattern for pattern in found if pattern)
+    return tuple(pattern for pattern in patterns if pattern)
 
 
 def _is_valid_utf8(pattern: str) -> bool:
@@ -72,20 +72,20 @@ class IgnoreMatcher:
 
     def _last_matching_rule(self, path: str) -> int:
         """Return the index of the last rule that matches the path or a parent directory, or -1."""
-        folder = path.rpartition("/")[0]
-        if folder and folder != self._last_directory[0]:
-            self._last_directory = (folder, self._last_matching_rule(folder))
-        return max([self._last_directory[1] if folder else -1, *self._matching_rules(path)])
+        parent = path.rpartition("/")[0]
+        if parent and parent != self._last_directory[0]:
+            self._last_directory = (parent, self._last_matching_rule(parent))
+        return max([self._last_directory[1] if parent else -1, *self._matching_rules(path)])
 
-    def may_include_below(self, folder: str) -> bool:
+    def may_include_below(self, directory: str) -> bool:
         """Return whether a "!" rule could match inside an excluded directory. If not, the directory can be skipped."""
-        return any(_may_match_below(rule[1:], folder) for rule in self._rules if rule.startswith("!"))
+        return any(_may_match_below(rule[1:], directory) for rule in self._rules if rule.startswith("!"))
 
 
-def _may_match_below(pattern: str, folder: str) -> bool:
-    for own, part in zip(pattern.split("/"), folder.split("/"), strict=False):
-        if own != part:
-            return bool(set("*?[\\") & set(own))
+def _may_match_below(pattern: str, directory: str) -> bool:
+    for segment, part in zip(pattern.split("/"), directory.split("/"), strict=False):
+        if segment != part:
+            return bool(set("*?[\\") & set(segment))
     return True
 
 
@@ -97,22 +97,22 @@ def compile_patterns(patterns: Collection[str]) -> Callable[[str], Sequence[int]
 
     options = re2.Options()
     options.max_mem, options.log_errors = _MAX_REGEX_MEMORY, False
-    together = re2.Set.FullMatchSet(options)
+    regex_set = re2.Set.FullMatchSet(options)
     for pattern in patterns:
         try:
-            together.Add(f"(?s){_glob_to_regex(pattern)}")
+            regex_set.Add(f"(?s){_glob_to_regex(pattern)}")
         except re2.error:
             raise InvalidArgument(f"invalid pattern {pattern!r}") from None
     try:
-        together.Compile()
+        regex_set.Compile()
     except re2.error:
         raise InvalidArgument("the patterns for files are too large together: use fewer or shorter ones") from None
-    return lambda path: together.Match(path.encode(errors="surrogatepass")) or ()
+    return lambda path: regex_set.Match(path.encode(errors="surrogatepass")) or ()
 
 
 def _glob_to_regex(pattern: str) -> str:
     """Convert a Go filepath.Match pattern, plus `**` for any number of directories, to a regex. Raises InvalidArgument."""
-    found, position = "", 0
+    regex, position = "", 0
     while position < len(pattern):
         char = pattern[position]
         position += 1
@@ -120,22 +120,22 @@ def _glob_to_regex(pattern: str) -> str:
             position += 1
             if pattern[position : position + 1] == "/":
                 position += 1
-            found += ".*" if position >= len(pattern) else "(?:.*/)?"
+            regex += ".*" if position >= len(pattern) else "(?:.*/)?"
         elif char == "*":
-            found += "[^/]*"
+            regex += "[^/]*"
         elif char == "?":
-            found += "[^/]"
+            regex += "[^/]"
         elif char == "[":
             if (end := pattern.find("]", position + 1)) < 0:
                 raise InvalidArgument(f"invalid pattern {pattern!r}: its [ is never closed")
-            found += f"[{_character_class(pattern[position:end])}]"
+            regex += f"[{_character_class(pattern[position:end])}]"
             position = end + 1
         elif char == "\\" and position < len(pattern):
-            found += re.escape(pattern[position])
+            regex += re.escape(pattern[position])
             position += 1
         else:
-            found += re.escape(char)
-    return found
+            regex += re.escape(char)
+    return regex
 
 
 def _character_class(text: str) -> str:

@@ -72,11 +72,11 @@ def write_all(fd: int, data: bytes) -> None:
 
 
 @contextmanager
-def translate_disk_full(folder: Path) -> Iterator[None]:
+def translate_disk_full(directory: Path) -> Iterator[None]:
     """Convert a full disk or an exceeded quota to NoSpace."""
     try:
         yield
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
-        raise NoSpace(f"the disk that holds {folder} is full: free some space; then changes work again") from error
+        raise NoSpace(f"the disk that holds {directory} is full: free some space; then changes work again") from error

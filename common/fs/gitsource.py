@@ -77,8 +77,8 @@ def parse_git(address: str) -> GitSource | None:
         return None
     if url.startswith("github.com/"):
         url = f"https://{url}"
-    reference, _, folder = fragment.partition(":")
-    source = _with_query(GitSource(url, reference, folder.strip("/")), query, address)
+    reference, _, subdir = fragment.partition(":")
+    source = _with_query(GitSource(url, reference, subdir.strip("/")), query, address)
     if source.reference.startswith("-") or any(c.isspace() for c in source.reference):
         raise InvalidArgument(f"invalid git reference {source.reference!r} in {address!r}: write URL#REFERENCE:FOLDER")
     return source
@@ -91,8 +91,8 @@ def normalize_git_url(address: str) -> str:
         raise InvalidArgument(
             f"{address!r} is no address of a git repository: write https://…, http://…, git://…, ssh://… or git@HOST:PATH"
         )
-    account, at, _ = url.partition("://")[2].partition("/")[0].rpartition("@")
-    if at and (url.startswith(_HTTP_SCHEMES) or ":" in account):
+    userinfo, at, _ = url.partition("://")[2].partition("/")[0].rpartition("@")
+    if at and (url.startswith(_HTTP_SCHEMES) or ":" in userinfo):
         raise InvalidArgument(f"there is an account in the address {url}: keep its token in a secret, and name that")
     return url
 
@@ -100,8 +100,8 @@ def normalize_git_url(address: str) -> str:
 def _with_query(source: GitSource, query: str, address: str) -> GitSource:
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name in _BOOLEAN_PARAMS and value.lower() in _BOOLEANS:
-            switch: dict[str, Any] = {_BOOLEAN_PARAMS[name]: _BOOLEANS[value.lower()]}
-            source = source._replace(**switch)
+            flag: dict[str, Any] = {_BOOLEAN_PARAMS[name]: _BOOLEANS[value.lower()]}
+            source = source._replace(**flag)
             continue
         field, prefix = _STRING_PARAMS.get(name, ("", ""))
         if not (field and value):
@@ -116,39 +116,39 @@ def _with_query(source: GitSource, query: str, address: str) -> GitSource:
     return source.with_checksum(source.checksum) if source.checksum else source
 
 
-def ls_remote_command(source: GitSource, folder: Path) -> list[str]:
-    """Build the command that lists the commits at the reference and at HEAD. `folder` is an empty directory whose git config applies."""
-    return ["git", "-C", str(folder), "ls-remote", source.url, source.reference or "HEAD", "HEAD"]
+def ls_remote_command(source: GitSource, directory: Path) -> list[str]:
+    """Build the command that lists the commits at the reference and at HEAD. `directory` is an empty directory whose git config applies."""
+    return ["git", "-C", str(directory), "ls-remote", source.url, source.reference or "HEAD", "HEAD"]
 
 
-def fetch_commands(source: GitSource, into: Path, listed: str, *, whole: bool) -> list[list[str]]:
+def fetch_commands(source: GitSource, checkout: Path, remote_refs: str, *, whole: bool) -> list[list[str]]:
     """Build the commands that fetch the source, to be run in order.
 
-    `listed` is the output of ls-remote, whose hash length shows whether the repository uses SHA-1 or SHA-256. `whole` fetches the
+    `remote_refs` is the output of ls-remote, whose hash length shows whether the repository uses SHA-1 or SHA-256. `whole` fetches the
     full history, for servers that do not support shallow fetches.
     """
-    git = ["git", "-C", str(into), "-c", "advice.detachedHead=false"]
+    git = ["git", "-C", str(checkout), "-c", "advice.detachedHead=false"]
     reference = source.reference or "HEAD"
-    kind = ["--object-format=sha256"] if len(listed.partition("\t")[0]) == _SHA256_LENGTH else []
-    begin = [[*git, "init", "-q", *kind], [*git, "remote", "add", "origin", source.url]]
+    hash_args = ["--object-format=sha256"] if len(remote_refs.partition("\t")[0]) == _SHA256_LENGTH else []
+    commands = [[*git, "init", "-q", *hash_args], [*git, "remote", "add", "origin", source.url]]
     if not whole:
-        begin.append([*git, "fetch", "-q", "--depth", "1", "origin", reference])
-        begin.append([*git, "checkout", "-q", "FETCH_HEAD"])
+        commands.append([*git, "fetch", "-q", "--depth", "1", "origin", reference])
+        commands.append([*git, "checkout", "-q", "FETCH_HEAD"])
     else:
-        begin.append(
+        commands.append(
             [*git, "fetch", "-q", "--tags", "--update-head-ok", "origin", "HEAD", "+refs/heads/*:refs/heads/*"]
         )
-        begin.append([*git, "checkout", "-q", "--detach", reference if source.reference else "FETCH_HEAD"])
+        commands.append([*git, "checkout", "-q", "--detach", reference if source.reference else "FETCH_HEAD"])
     if source.submodules:
-        begin.append([*git, "submodule", "-q", "update", "--init", "--recursive", "--depth", "1"])
-    return begin
+        commands.append([*git, "submodule", "-q", "update", "--init", "--recursive", "--depth", "1"])
+    return commands
 
 
-def check_commit(source: GitSource, into: Path) -> None:
+def check_commit(source: GitSource, checkout: Path) -> None:
     """Raise InvalidArgument if the checked-out commit does not match the source's checksum."""
-    found = (into / ".git" / "HEAD").read_text().strip()
-    if not found.startswith(source.checksum):
-        raise InvalidArgument(f"{source.url} has the commit {found} at {source.reference!r}, not {source.checksum}")
+    commit = (checkout / ".git" / "HEAD").read_text().strip()
+    if not commit.startswith(source.checksum):
+        raise InvalidArgument(f"{source.url} has the commit {commit} at {source.reference!r}, not {source.checksum}")
 
 
 def user_git_environment(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
@@ -160,9 +160,9 @@ def isolated_git_environment(environment: Mapping[str, str] = os.environ) -> dic
     """Return an environment without the machine's keys, credentials or git config, for a daemon that fetches untrusted URLs and
     submodules.
     """
-    kept = {name: value for name, value in environment.items() if name.upper() in _INHERITED_VARIABLES}
-    nothing = {"HOME": "/nonexistent", "GIT_CONFIG_GLOBAL": "/dev/null", "GIT_CONFIG_NOSYSTEM": "1"}
-    return {**kept, **nothing, "GIT_TERMINAL_PROMPT": "0", "GIT_ALLOW_PROTOCOL": "git:http:https"}
+    inherited = {name: value for name, value in environment.items() if name.upper() in _INHERITED_VARIABLES}
+    no_config = {"HOME": "/nonexistent", "GIT_CONFIG_GLOBAL": "/dev/null", "GIT_CONFIG_NOSYSTEM": "1"}
+    return {**inherited, **no_config, "GIT_TERMINAL_PROMPT": "0", "GIT_ALLOW_PROTOCOL": "git:http:https"}
 
 
 def uses_ssh(source: GitSource) -> bool:
@@ -170,10 +170,10 @@ def uses_ssh(source: GitSource) -> bool:
     return source.url.startswith(("ssh://", "git@"))
 
 
-def context_directory(source: GitSource, into: Path) -> Path:
+def context_directory(source: GitSource, checkout: Path) -> Path:
     """Return the context directory in the checkout. Raises InvalidArgument if it is missing or outside the repository."""
-    top = into.resolve()
-    found = (top / source.folder).resolve()
-    if not (found.is_dir() and found.is_relative_to(top)):
+    root = checkout.resolve()
+    directory = (root / source.folder).resolve()
+    if not (directory.is_dir() and directory.is_relative_to(root)):
         raise InvalidArgument(f"{source.folder!r} is no folder of {source.url}")
-    return found
+    return directory

@@ -27,8 +27,8 @@ def add_watch(descriptor: int, path: str | os.PathLike[str], mask: int) -> int:
     return _check_errno(_libc.inotify_add_watch(descriptor, os.fsencode(path), mask))
 
 
-def remove_watch(descriptor: int, number: int) -> None:
-    _libc.inotify_rm_watch(descriptor, number)
+def remove_watch(descriptor: int, watch: int) -> None:
+    _libc.inotify_rm_watch(descriptor, watch)
 
 
 def read_events(descriptor: int) -> Iterator[tuple[int, int]]:
@@ -36,9 +36,9 @@ def read_events(descriptor: int) -> Iterator[tuple[int, int]]:
     data = os.read(descriptor, 64 * 1024)
     position = 0
     while position < len(data):
-        number, mask, _, length = _EVENT.unpack_from(data, position)
+        watch, mask, _, length = _EVENT.unpack_from(data, position)
         position += _EVENT.size + length
-        yield number, mask
+        yield watch, mask
 
 
 def _check_errno(result: int) -> int:

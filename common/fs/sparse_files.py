@@ -37,9 +37,9 @@ def sparse_pax_records(name: str, size: int) -> dict[str, str]:
     return {"GNU.sparse.major": "1", "GNU.sparse.minor": "0", "GNU.sparse.name": name, "GNU.sparse.realsize": str(size)}
 
 
-def encode_sparse_map(found: Segments, size: int) -> bytes:
+def encode_sparse_map(segments: Segments, size: int) -> bytes:
     """Encode the sparse map, padded to whole blocks. GNU tar takes the file size from the last segment, so an empty one marks the end."""
-    text = f"{len(found) + 1}\n" + "".join(f"{offset}\n{length}\n" for offset, length in (*found, (size, 0)))
+    text = f"{len(segments) + 1}\n" + "".join(f"{offset}\n{length}\n" for offset, length in (*segments, (size, 0)))
     return text.encode() + bytes(-len(text) % 512)
 
 

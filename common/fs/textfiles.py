@@ -30,10 +30,10 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
     """Decode bytes like `read_text`. `errors` is as in bytes.decode, for content such as file names that may be arbitrary bytes."""
     if len(data) > MAX_USER_FILE_SIZE:
         raise ValueError(f"it is larger than {MAX_USER_FILE_SIZE >> 20} MiB, the most that is read")
-    mark, encoding = next(
-        ((mark, name) for mark, name in _BYTE_ORDER_MARKS if data.startswith(mark)), (b"", _guess_encoding(data))
+    bom, encoding = next(
+        ((bom, name) for bom, name in _BYTE_ORDER_MARKS if data.startswith(bom)), (b"", _guess_encoding(data))
     )
-    body = data[len(mark) :]
+    body = data[len(bom) :]
     try:
         text = body.decode(encoding, errors)
     except UnicodeDecodeError as error:

@@ -10,9 +10,9 @@ if TYPE_CHECKING:
 
 def memory_working_set(memory: Mapping[str, Any]) -> int:
     """Return the usage in `memory_stats` minus reclaimable page cache (total_inactive_file on cgroup v1, inactive_file on v2)."""
-    whole, detail = memory.get("usage") or 0, memory.get("stats") or {}
+    usage, detail = memory.get("usage") or 0, memory.get("stats") or {}
     cache = detail.get("total_inactive_file", detail.get("inactive_file", 0))
-    return int(whole - cache if cache < whole else whole)
+    return int(usage - cache if cache < usage else usage)
 
 
 def block_io_bytes(stats: Mapping[str, Any]) -> tuple[int, int]:

@@ -57,30 +57,32 @@ _PACKAGE_MANAGERS: dict[str, tuple[Sequence[str], Callable[[Requirement], str]]]
 def missing_requirements(settings: Settings | None = None) -> list[Requirement]:
     """Return the missing requirements, except those for which `settings` names a replacement."""
     replaced = _overridden_executables(settings) if settings else {}
-    return [need for need in REQUIREMENTS if need.name not in replaced and not need.is_installed]
+    return [req for req in REQUIREMENTS if req.name not in replaced and not req.is_installed]
 
 
 def _overridden_executables(settings: Settings) -> dict[str, str]:
-    chosen = {"crun": settings.runtime, "conmon": settings.conmon}
-    return {name: program for name, program in chosen.items() if program != name}
+    configured = {"crun": settings.runtime, "conmon": settings.conmon}
+    return {name: executable for name, executable in configured.items() if executable != name}
 
 
-def install_command(needs: Iterable[Requirement]) -> list[str]:
+def install_command(requirements: Iterable[Requirement]) -> list[str]:
     """Return the command that installs the requirements, or [] if the package manager is not supported."""
-    for program, (command, package) in _PACKAGE_MANAGERS.items():
-        if shutil.which(program):
-            return [*command, *(package(need) for need in needs)]
+    for executable, (command, package) in _PACKAGE_MANAGERS.items():
+        if shutil.which(executable):
+            return [*command, *(package(req) for req in requirements)]
     return []
 
 
 def check_requirements(settings: Settings) -> None:
     """Raise InvalidArgument if requirements that the daemon cannot run without are missing."""
-    for name, chosen in _overridden_executables(settings).items():
-        if shutil.which(chosen) is None:
+    for name, executable in _overridden_executables(settings).items():
+        if shutil.which(executable) is None:
             flag = "runtime" if name == "crun" else name
-            raise InvalidArgument(f"{flag} {chosen!r} is not on this machine: install it or name another by --{flag}")
-    lacking = [need for need in missing_requirements(settings) if need.vital]
-    if lacking:
-        command = " ".join(install_command(lacking))
-        names = ", ".join(need.name for need in lacking)
+            raise InvalidArgument(
+                f"{flag} {executable!r} is not on this machine: install it or name another by --{flag}"
+            )
+    missing = [req for req in missing_requirements(settings) if req.vital]
+    if missing:
+        command = " ".join(install_command(missing))
+        names = ", ".join(req.name for req in missing)
         raise InvalidArgument(f"this machine lacks {names}: " + (f"run `{command}`" if command else "install them"))

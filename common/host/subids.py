@@ -31,25 +31,25 @@ def resolve_subids(setting: str, files: tuple[Path, Path] = _FILES) -> Subids | 
         return None
     user, _, group = (DOCKER_REMAP_USER if setting == DEFAULT else setting).partition(":")
     names = _aliases(user, pwd.getpwnam, pwd.getpwuid), _aliases(group or user, grp.getgrnam, grp.getgrgid)
-    found = [_first_range_start(file, known) for file, known in zip(files, names, strict=True)]
-    if found[0] is None and found[1] is None and setting == DEFAULT:
+    starts = [_first_range_start(file, aliases) for file, aliases in zip(files, names, strict=True)]
+    if starts[0] is None and starts[1] is None and setting == DEFAULT:
         return Subids(FALLBACK_SUBID, FALLBACK_SUBID)
-    for begin, file, name in zip(found, files, (user, group or user), strict=True):
-        if begin is None:
+    for start, file, name in zip(starts, files, (user, group or user), strict=True):
+        if start is None:
             raise InvalidArgument(
                 f"userns-remap {setting!r}: {name} has no {SUBID_COUNT} ids in {file}: "
                 f"add a line like {name}:100000:{SUBID_COUNT}, or use default"
             )
-    return Subids(found[0] or 0, found[1] or 0)
+    return Subids(starts[0] or 0, starts[1] or 0)
 
 
 def _aliases(text: str, by_name: object, by_number: object) -> set[str]:
     """Return the name and number by which the files may refer to a user or group."""
     try:
-        found = by_number(int(text)) if text.isdecimal() else by_name(text)  # type: ignore[operator]
+        entry = by_number(int(text)) if text.isdecimal() else by_name(text)  # type: ignore[operator]
     except KeyError:
         return {text}
-    return {found[0], str(found[2]), text}
+    return {entry[0], str(entry[2]), text}
 
 
 def _first_range_start(file: Path, names: set[str]) -> int | None:
@@ -57,7 +57,7 @@ def _first_range_start(file: Path, names: set[str]) -> int | None:
     lines = file.read_text().splitlines() if file.exists() else []
     for line in lines:
         name, _, numbers = line.partition(":")
-        begin, _, count = numbers.partition(":")
-        if name in names and begin.isdecimal() and count.isdecimal() and int(count) >= SUBID_COUNT:
-            return int(begin)
+        start, _, count = numbers.partition(":")
+        if name in names and start.isdecimal() and count.isdecimal() and int(count) >= SUBID_COUNT:
+            return int(start)
     return None

@@ -29,14 +29,14 @@ def encrypt_keys(keys: Keys, unlock_key: str) -> bytes:
     return nonce + AESGCM(_decode_unlock_key(unlock_key)).encrypt(nonce, msgspec.json.encode(keys), _ASSOCIATED_DATA)
 
 
-def decrypt_keys(sealed: bytes, unlock_key: str) -> Keys:
+def decrypt_keys(encrypted: bytes, unlock_key: str) -> Keys:
     """Decrypt the keys. Raises Unauthorized if `unlock_key` is wrong."""
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     try:
         data = AESGCM(_decode_unlock_key(unlock_key)).decrypt(
-            sealed[:NONCE_SIZE], sealed[NONCE_SIZE:], _ASSOCIATED_DATA
+            encrypted[:NONCE_SIZE], encrypted[NONCE_SIZE:], _ASSOCIATED_DATA
         )
     except InvalidTag:
         raise _invalid_key_error() from None

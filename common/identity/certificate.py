@@ -37,13 +37,13 @@ class Certificate(msgspec.Struct, frozen=True):
     def from_der(cls, der: bytes) -> Certificate:
         """Parse a DER certificate. Raises InvalidArgument."""
         try:
-            _, whole, _ = next(_der_elements(der))
-            _, inner, _ = next(_der_elements(whole))
+            _, outer, _ = next(_der_elements(der))
+            _, inner, _ = next(_der_elements(outer))
             parts = list(_der_elements(inner))
             if parts[0][0] == _VERSION_TAG:
                 del parts[0]
-            begin, end = (_parse_time(tag, value) for tag, value, _ in _der_elements(parts[3][1]))
-            return cls(der, parts[2][2], parts[4][2], parts[5][2], begin, end)
+            start, end = (_parse_time(tag, value) for tag, value, _ in _der_elements(parts[3][1]))
+            return cls(der, parts[2][2], parts[4][2], parts[5][2], start, end)
         except (IndexError, ValueError, StopIteration):
             raise InvalidArgument("invalid certificate: it is not in X.509's form") from None
 
@@ -56,12 +56,12 @@ class Certificate(msgspec.Struct, frozen=True):
 def format_x509_name(name: bytes) -> str:
     """Format a DER Name as `organization (common name)`, or as whichever of the two it has."""
     try:
-        _, whole, _ = next(_der_elements(name))
-        pairs = [[*_der_elements(pair)] for _, part, _ in _der_elements(whole) for _, pair, _ in _der_elements(part)]
-        known = {kind: _decode_string(tag, value) for (_, kind, _), (tag, value, _) in pairs}
+        _, sequence, _ = next(_der_elements(name))
+        pairs = [[*_der_elements(pair)] for _, part, _ in _der_elements(sequence) for _, pair, _ in _der_elements(part)]
+        attributes = {kind: _decode_string(tag, value) for (_, kind, _), (tag, value, _) in pairs}
     except (IndexError, ValueError, StopIteration):
         return ""
-    organization, common = known.get(_ORGANIZATION, ""), known.get(_COMMON_NAME, "")
+    organization, common = attributes.get(_ORGANIZATION, ""), attributes.get(_COMMON_NAME, "")
     return f"{organization} ({common})" if organization and common else organization or common
 
 
@@ -72,17 +72,17 @@ def _decode_string(tag: int, value: bytes) -> str:
 def parse_pem_bundle(text: str) -> list[bytes]:
     """Return the DER of each certificate in PEM text. Raises InvalidArgument if there is none or one is malformed."""
     try:
-        found = [base64.b64decode("".join(body.split()), validate=True) for body in _PEM.findall(text)]
+        certificates = [base64.b64decode("".join(body.split()), validate=True) for body in _PEM.findall(text)]
     except binascii.Error:
         raise InvalidArgument("invalid certificate: its PEM text is broken") from None
-    if not found:
+    if not certificates:
         raise InvalidArgument("invalid certificate: a PEM text with BEGIN CERTIFICATE is needed")
-    return found
+    return certificates
 
 
 def der_to_pem(der: bytes) -> str:
     text = base64.b64encode(der).decode()
-    lines = "\n".join(text[at : at + 64] for at in range(0, len(text), 64))
+    lines = "\n".join(text[offset : offset + 64] for offset in range(0, len(text), 64))
     return f"-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n"
 
 
@@ -93,16 +93,16 @@ def certificate_digest(der: bytes) -> bytes:
 
 def _der_elements(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
     """Yield the tag, content and full encoding of each DER element. Raises ValueError or IndexError."""
-    at = 0
-    while at < len(data):
-        size, start = data[at + 1], at + 2
+    offset = 0
+    while offset < len(data):
+        size, start = data[offset + 1], offset + 2
         if size & 0x80:
             count = size & 0x7F
             size, start = int.from_bytes(data[start : start + count]), start + count
         if start + size > len(data):
             raise ValueError("cut off")
-        yield data[at], data[start : start + size], data[at : start + size]
-        at = start + size
+        yield data[offset], data[start : start + size], data[offset : start + size]
+        offset = start + size
 
 
 def _parse_time(tag: int, value: bytes) -> float:

@@ -38,9 +38,8 @@ NO_TOTAL_TIMEOUT = RequestTimeout(None)
 
 class ManagerClient:
     """Keeps connections to managers open until it is closed.
-
-    `present` returns the current client TLS context (Tls.client) and is called for each request. `make` creates the sockets to
-    other nodes.
+    The TLS callback returns the current client context (Tls.client) and is called for each request. The socket factory creates
+    the sockets to other nodes.
     """
 
     def __init__(
@@ -72,15 +71,15 @@ class ManagerClient:
 
         Raises Unavailable if the client is closed or the node has no certificate.
         """
-        session, place = self._resolve_target(address, path)
+        session, target = self._resolve_target(address, path)
         timeout = aiohttp.ClientTimeout(total=limit.total, sock_connect=limit.connect)
-        return session.request(method, **place, **options, timeout=timeout)
+        return session.request(method, **target, **options, timeout=timeout)
 
     async def connect_websocket(self, address: str, path: str, **options: Any) -> aiohttp.ClientWebSocketResponse:
         """Open a WebSocket. Raises the same errors as `request`."""
-        session, place = self._resolve_target(address, path)
-        opened: aiohttp.ClientWebSocketResponse = await session.ws_connect(**place, **options)
-        return opened
+        session, target = self._resolve_target(address, path)
+        websocket: aiohttp.ClientWebSocketResponse = await session.ws_connect(**target, **options)
+        return websocket
 
     async def call(
         self,
@@ -108,63 +107,66 @@ class ManagerClient:
         addresses: Iterable[str],
         path: str,
         body: object,
-        limits: Sequence[RequestTimeout] = (DEFAULT_TIMEOUT,),
+        timeouts: Sequence[RequestTimeout] = (DEFAULT_TIMEOUT,),
     ) -> bytes:
         """Return the response of the first available manager.
 
         The manager that responded last is tried first, to avoid waiting for a dead one on every call. If all fail they may just
-        be slow, so they are tried again with the next timeout in `limits`.
+        be slow, so they are tried again with the next timeout in `timeouts`.
         """
 
         async def try_manager(attempt: tuple[RequestTimeout, str]) -> bytes:
-            limit, address = attempt
-            answer = await self.call(method, address, path, body, limit)
+            timeout, address = attempt
+            response = await self.call(method, address, path, body, timeout)
             self._last_good_address = address
-            return answer
+            return response
 
         return await first_available(
-            product(limits, sorted(addresses, key=lambda address: address != self._last_good_address)), try_manager
+            product(timeouts, sorted(addresses, key=lambda address: address != self._last_good_address)), try_manager
         )
 
     def _resolve_target(self, address: str, path: str) -> tuple[aiohttp.ClientSession, dict[str, Any]]:
         if self._closed:
             raise Unavailable("this daemon is stopping: try again when it has started again")
         if address.startswith("unix://"):
-            own = address.removeprefix("unix://")
-            return self._session(own), {"url": f"http://manager{path}"}
+            socket_path = address.removeprefix("unix://")
+            return self._session(socket_path), {"url": f"http://manager{path}"}
         if (context := self._get_tls_context()) is None:
             raise Unavailable("this node has no certificate: it is in no cluster with others, or it is locked")
         return self._session(""), {"url": f"https://{address}{path}", "ssl": context, "server_hostname": SERVER_NAME}
 
-    def _session(self, own: str) -> aiohttp.ClientSession:
-        if own not in self._sessions:
+    def _session(self, socket_path: str) -> aiohttp.ClientSession:
+        if socket_path not in self._sessions:
             connector = (
-                aiohttp.UnixConnector(own, limit=0)
-                if own
+                aiohttp.UnixConnector(socket_path, limit=0)
+                if socket_path
                 else aiohttp.TCPConnector(limit=0, socket_factory=self._socket_factory)
             )
-            self._sessions[own] = aiohttp.ClientSession(
+            self._sessions[socket_path] = aiohttp.ClientSession(
                 connector=connector, auto_decompress=False, middlewares=[no_delete_retry]
             )
-        return self._sessions[own]
+        return self._sessions[socket_path]
 
 
-async def first_available(addresses: Iterable[T], ask: Callable[[T], Awaitable[ResultT]]) -> ResultT:
-    """Call `ask` for each address until one does not raise Unavailable. Raises the last Unavailable if all do."""
-    last: ShoalError = Unavailable("no manager is known: give the address of one")
+async def first_available(addresses: Iterable[T], call: Callable[[T], Awaitable[ResultT]]) -> ResultT:
+    """Call `call` for each address until one does not raise Unavailable. Raises the last Unavailable if all do."""
+    last_error: ShoalError = Unavailable("no manager is known: give the address of one")
     for address in addresses:
         try:
-            return await ask(address)
+            return await call(address)
         except Unavailable as error:
-            last = error
-    raise last
+            last_error = error
+    raise last_error
 
 
 def body_arguments(body: object) -> dict[str, Any]:
     """Return the aiohttp arguments for a request body and its content type."""
     raw = isinstance(body, bytes)
-    kind = "application/octet-stream" if raw else "application/json"
-    return {"data": body if raw or body is None else msgspec.json.encode(body), "headers": {"Content-Type": kind}}
+    content_type = "application/octet-stream" if raw else "application/json"
+    return {
+        "data": body if raw or body is None else msgspec.json.encode(body),
+        "headers": {"Content-Type": content_type},
+    }
 
 
 async def read_or_raise(response: aiohttp.ClientResponse) -> bytes:

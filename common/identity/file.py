@@ -68,12 +68,12 @@ class IdentityFile:
         return replace(identity, keys=keys, sealed=b"")
 
     def _create(self) -> Identity:
-        earlier = (self._root / "node-id", self._root / "cluster.key")
-        node_id, key = (path.read_bytes() if path.exists() else b"" for path in earlier)
+        legacy_files = (self._root / "node-id", self._root / "cluster.key")
+        node_id, key = (path.read_bytes() if path.exists() else b"" for path in legacy_files)
         identity = standalone_identity(node_id.decode().strip(), key)
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         sync_directory(self._root)
         self.save(identity)
-        for path in earlier:
+        for path in legacy_files:
             path.unlink(missing_ok=True)
         return identity

@@ -58,11 +58,11 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         """
         if not self.certificate:
             return float("inf")
-        own = Certificate.from_pem(self.certificate)
-        issued = own.not_before + BACKDATE_SECONDS
-        begin = issued if issued < own.not_after else own.not_before
-        share = crc32(self.node_id.encode()) / (1 << 32)
-        return begin + (0.5 + RENEWAL_JITTER * share) * (own.not_after - begin)
+        cert = Certificate.from_pem(self.certificate)
+        issued = cert.not_before + BACKDATE_SECONDS
+        start = issued if issued < cert.not_after else cert.not_before
+        jitter = crc32(self.node_id.encode()) / (1 << 32)
+        return start + (0.5 + RENEWAL_JITTER * jitter) * (cert.not_after - start)
 
     @property
     def known_keys(self) -> list[str]:

@@ -64,11 +64,11 @@ async def fetch_root(address: str, token: str) -> str:
 
     Raises InvalidArgument if the token is malformed or no root matches it.
     """
-    known = JoinToken.parse(token)
-    anybody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    anybody.check_hostname, anybody.verify_mode = False, ssl.CERT_NONE
-    return known.find_pinned_root(
-        (await call_manager_once("GET", address, ROOTS_PATH, anybody)).decode("ascii", "replace")
+    join_token = JoinToken.parse(token)
+    insecure = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    insecure.check_hostname, insecure.verify_mode = False, ssl.CERT_NONE
+    return join_token.find_pinned_root(
+        (await call_manager_once("GET", address, ROOTS_PATH, insecure)).decode("ascii", "replace")
     )
 
 
@@ -111,8 +111,8 @@ async def renew_node_certificate(address: str, identity: Identity) -> tuple[Cert
 async def request_locked_certificate(socket: str) -> tuple[str, str]:
     """Request from the local manager a certificate and key for use while this node's keys are locked."""
     key, csr = generate_key_and_csr()
-    answer = await call_manager_once("POST", socket, LOCKED_CERTIFICATE_PATH, body=RenewRequest(csr=csr))
-    return _decode_response(answer).certificate, key
+    response = await call_manager_once("POST", socket, LOCKED_CERTIFICATE_PATH, body=RenewRequest(csr=csr))
+    return _decode_response(response).certificate, key
 
 
 def _decode_response(data: bytes) -> CertificateResponse:

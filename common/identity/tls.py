@@ -118,13 +118,13 @@ def _load_identity(context: ssl.SSLContext, identity: Identity) -> None:
         raise Unavailable(f"this node's certificate and key cannot be used: {error}") from None
 
 
-def load_tls_material(context: ssl.SSLContext, own: str, roots: str) -> None:
-    """Load a PEM key and certificate (`own`) and the trusted `roots` into a context. Raises SSLError or OSError."""
+def load_tls_material(context: ssl.SSLContext, key_and_cert: str, roots: str) -> None:
+    """Load a PEM key and certificate (`key_and_cert`) and the trusted `roots` into a context. Raises SSLError or OSError."""
     # The ssl module reads keys only from files, so a memfd keeps the key off the disk.
     fd = os.memfd_create("identity", os.MFD_CLOEXEC)
     try:
         with os.fdopen(fd, "w", encoding="ascii", closefd=False) as file:
-            file.write(own)
+            file.write(key_and_cert)
         context.load_cert_chain(f"/proc/self/fd/{fd}")
         context.load_verify_locations(cadata=roots)
     finally:

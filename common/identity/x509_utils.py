@@ -23,36 +23,36 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519Public
 def certificate_builder(
     subject: x509.Name,
     public: PublicKey,
-    life: tuple[datetime, datetime],
+    validity: tuple[datetime, datetime],
     *,
     issuer: x509.Certificate | None = None,
     key_id: x509.SubjectKeyIdentifier | None = None,
     path_length: int | None = None,
 ) -> x509.CertificateBuilder:
     """Return a builder for a certificate that is self-signed unless `issuer` is given. Passing `path_length` makes it a CA certificate."""
-    own = key_id or x509.SubjectKeyIdentifier.from_public_key(public)
-    above = subject_key_id(issuer) if issuer else own
-    authority = path_length is not None
+    subject_id = key_id or x509.SubjectKeyIdentifier.from_public_key(public)
+    issuer_id = subject_key_id(issuer) if issuer else subject_id
+    for_ca = path_length is not None
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer.subject if issuer else subject)
         .public_key(public)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(life[0])
-        .not_valid_after(life[1])
-        .add_extension(own, critical=False)
-        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(above), critical=False)
-        .add_extension(x509.BasicConstraints(ca=authority, path_length=path_length), critical=True)
-        .add_extension(_key_usage(authority=authority), critical=True)
+        .not_valid_before(validity[0])
+        .not_valid_after(validity[1])
+        .add_extension(subject_id, critical=False)
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(issuer_id), critical=False)
+        .add_extension(x509.BasicConstraints(ca=for_ca, path_length=path_length), critical=True)
+        .add_extension(_key_usage(authority=for_ca), critical=True)
     )
 
 
-def subject_key_id(found: x509.Certificate) -> x509.SubjectKeyIdentifier:
+def subject_key_id(cert: x509.Certificate) -> x509.SubjectKeyIdentifier:
     try:
-        return found.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        return cert.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     except x509.ExtensionNotFound:
-        return x509.SubjectKeyIdentifier.from_public_key(found.public_key())
+        return x509.SubjectKeyIdentifier.from_public_key(cert.public_key())
 
 
 def _key_usage(*, authority: bool) -> x509.KeyUsage:
@@ -76,22 +76,22 @@ def sign_certificate(builder: x509.CertificateBuilder, key: PrivateKey) -> str:
     return certificate_to_pem(builder.sign(key, algorithm))
 
 
-def certificate_to_pem(found: x509.Certificate) -> str:
-    return found.public_bytes(_PEM).decode()
+def certificate_to_pem(cert: x509.Certificate) -> str:
+    return cert.public_bytes(_PEM).decode()
 
 
-def is_issued_by(found: x509.Certificate, by: x509.Certificate) -> bool:
-    """Return whether `by` is a CA and signed `found`."""
+def is_issued_by(cert: x509.Certificate, issuer: x509.Certificate) -> bool:
+    """Return whether `issuer` is a CA and signed `cert`."""
     try:
-        found.verify_directly_issued_by(by)
+        cert.verify_directly_issued_by(issuer)
     except (InvalidSignature, ValueError, TypeError):
         return False
-    return is_ca(by)
+    return is_ca(issuer)
 
 
-def is_ca(found: x509.Certificate) -> bool:
+def is_ca(cert: x509.Certificate) -> bool:
     try:
-        return found.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+        return cert.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except x509.ExtensionNotFound:
         return False
 
@@ -128,9 +128,9 @@ def load_chain_and_key(text: str) -> tuple[list[x509.Certificate], PrivateKey]:
     return chain, key
 
 
-def public_key(found: x509.Certificate) -> PublicKey:
+def public_key(cert: x509.Certificate) -> PublicKey:
     """Return the certificate's public key. Raises InvalidArgument for an unsupported key type."""
-    key = found.public_key()
+    key = cert.public_key()
     if not isinstance(key, PublicKey):
         raise InvalidArgument("invalid certificate: ECDSA, RSA and Ed25519 keys can be used")
     return key

@@ -70,12 +70,12 @@ _DEFAULT_CONTAINER = ContainerSpec()
 def required_features(spec: TaskSpec, ports: Iterable[PortConfig] = ()) -> set[str]:
     """Return the features that a node needs to run tasks of `spec` that publish `ports` on it."""
     container = spec.container_spec or _DEFAULT_CONTAINER
-    found = {name for name in CONTAINER_EXTENSIONS if getattr(container, name) != getattr(_DEFAULT_CONTAINER, name)}
-    found.difference_update(OPTIONAL_FEATURES)
+    features = {name for name in CONTAINER_EXTENSIONS if getattr(container, name) != getattr(_DEFAULT_CONTAINER, name)}
+    features.difference_update(OPTIONAL_FEATURES)
     if any(port.host_ip for port in ports):
-        found.add(HOST_IP)
+        features.add(HOST_IP)
     if any(mount.type == "image" for mount in container.mounts):
-        found.add(IMAGE_MOUNT)
+        features.add(IMAGE_MOUNT)
     if any(network.mac_address for network in spec.networks):
-        found.add(MAC_ADDRESS)
-    return found
+        features.add(MAC_ADDRESS)
+    return features

@@ -99,9 +99,9 @@ def network_status(pools: Iterable[AddressPool]) -> NetworkStatus:
 def _subnet_status(pool: AddressPool) -> SubnetStatus:
     """Count addresses, capped at 64 bits as in Docker."""
     low, high = int(pool.range.network_address), int(pool.range.broadcast_address)
-    inside = sum(low <= number <= high for number in pool.taken)
+    used = sum(low <= number <= high for number in pool.taken)
     return SubnetStatus(
-        ips_in_use=min(len(pool.taken), _MAX_UINT64), dynamic_ips_available=min(high - low + 1 - inside, _MAX_UINT64)
+        ips_in_use=min(len(pool.taken), _MAX_UINT64), dynamic_ips_available=min(high - low + 1 - used, _MAX_UINT64)
     )
 
 

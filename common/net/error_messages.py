@@ -5,9 +5,9 @@ from __future__ import annotations
 
 def describe_request_error(error: BaseException) -> str:
     """Return a short description of the error. aiohttp's own message for a failed connection would include its TLS context."""
-    host, port, told = (getattr(error, name, None) for name in ("host", "port", "strerror"))
-    if host and port and told:
-        return f"cannot connect to {host}:{port} ({told})"
+    host, port, reason = (getattr(error, name, None) for name in ("host", "port", "strerror"))
+    if host and port and reason:
+        return f"cannot connect to {host}:{port} ({reason})"
     if isinstance(error, TimeoutError) and not str(error):
         return "no answer in time"
     return str(error) or type(error).__name__

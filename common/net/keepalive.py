@@ -27,9 +27,9 @@ def enable_keepalive(connection: socket.socket) -> None:
 
 def keepalive_socket(info: tuple[Any, ...]) -> socket.socket:
     """Create a socket with keepalive enabled. Use as an aiohttp socket factory."""
-    made = socket.socket(*info[:3])
-    enable_keepalive(made)
-    return made
+    sock = socket.socket(*info[:3])
+    enable_keepalive(sock)
+    return sock
 
 
 def is_peer_unresponsive(connection: socket.socket) -> bool:

@@ -21,12 +21,12 @@ def is_container_interface(interface: str) -> bool:
 
 def connected_subnets(routes: Path = _ROUTE_TABLE) -> list[str]:
     """Return the IPv4 subnets that the host reaches without a gateway, excluding container networks."""
-    found = set()
+    subnets = set()
     for line in routes.read_text().splitlines()[1:]:
         interface, destination, gateway, _, _, _, _, mask, *_ = line.split()
         if int(gateway, 16) == 0 and int(mask, 16) and not is_container_interface(interface):
-            found.add(IPv4Network(f"{_parse_hex_address(destination)}/{_parse_hex_address(mask)}"))
-    return [str(subnet) for subnet in sorted(found)]
+            subnets.add(IPv4Network(f"{_parse_hex_address(destination)}/{_parse_hex_address(mask)}"))
+    return [str(subnet) for subnet in sorted(subnets)]
 
 
 def _parse_hex_address(text: str) -> IPv4Address:

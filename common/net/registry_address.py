@@ -45,8 +45,8 @@ def listen_addresses(settings: list[str]) -> list[ListenAddress]:
 def parse_mirrors(settings: Iterable[str]) -> Iterator[tuple[str, str]]:
     """Yield the registry and mirror URL of each `registry-mirrors` entry."""
     for text in settings:
-        of, _, url = text.rpartition("=")
-        yield of or DEFAULT_DOMAIN, url.rstrip("/")
+        registry, _, url = text.rpartition("=")
+        yield registry or DEFAULT_DOMAIN, url.rstrip("/")
 
 
 def is_local_registry(host: str, settings: list[str]) -> bool:

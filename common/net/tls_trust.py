@@ -11,11 +11,11 @@ from functools import cache
 from pathlib import Path
 
 
-def create_client_context(authorities: Path | str | None = None) -> ssl.SSLContext:
-    """Create a client context that trusts the CAs in the file `authorities`, or the system's. Raises OSError or ssl.SSLError."""
-    made = ssl.create_default_context(cafile=authorities or None)
-    made.verify_flags = made.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
-    return made
+def create_client_context(ca_file: Path | str | None = None) -> ssl.SSLContext:
+    """Create a client context that trusts the CAs in the file `ca_file`, or the system's. Raises OSError or ssl.SSLError."""
+    context = ssl.create_default_context(cafile=ca_file or None)
+    context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
 
 
 @cache

@@ -22,12 +22,12 @@ def parse_percent(text: str) -> int:
 
 def parse_finite_float(text: str) -> float:
     try:
-        found = float(text)
+        number = float(text)
     except ValueError:
-        found = nan
-    if not isfinite(found):
+        number = nan
+    if not isfinite(number):
         raise ValueError(f"invalid number {text!r}: write a decimal, as 20 or 0.5")
-    return found
+    return number
 
 
 KEYS: dict[str, tuple[str, Callable[[str], Any]]] = {
@@ -47,8 +47,8 @@ def parse_autoscale(text: str) -> dict[str, Any]:
     if text == "none":
         return {}
     names = {key.replace("_", "-"): key for key in KEYS}
-    found = {}
+    rule = {}
     for name, value in parse_fields(text, names):
         field, parse = KEYS[names[name]]
-        found[field] = parse(value or "")
-    return found
+        rule[field] = parse(value or "")
+    return rule

@@ -13,17 +13,17 @@ if TYPE_CHECKING:
 def parse_device(text: str) -> dict[str, str]:
     """Parse /dev/a[:/dev/b][:rwm] to a DeviceMapping."""
     parts = text.split(":")
-    path, target, rights = parts[0], "", "rwm"
+    path, target, permissions = parts[0], "", "rwm"
     for part in parts[1:]:
         if part.startswith("/") and not target:
             target = part
         elif part and not set(part) - set("rwm"):
-            rights = part
+            permissions = part
         else:
             raise ValueError(f"invalid device {text!r}: write PATH[:PATH IN CONTAINER][:rwm]")
     if not path.startswith("/") or len(parts) > 3:
         raise ValueError(f"invalid device {text!r}: write PATH[:PATH IN CONTAINER][:rwm]")
-    return {"PathOnHost": path, "PathInContainer": target or path, "CgroupPermissions": rights}
+    return {"PathOnHost": path, "PathInContainer": target or path, "CgroupPermissions": permissions}
 
 
 def parse_any_device(text: str) -> dict[str, Any]:
@@ -57,15 +57,15 @@ def parse_gpus(text: str) -> list[dict[str, Any]]:
         request["Count"] = -1 if text == "all" else int(text)
         return [request]
     for name, value in parse_fields(text, ("device", "count", "driver", "capabilities")):
-        given = value or ""
+        setting = value or ""
         if name == "device":
-            request["DeviceIDs"] = given.split(",")
+            request["DeviceIDs"] = setting.split(",")
         elif name == "count":
-            request["Count"] = -1 if given == "all" else parse_uint(given)
+            request["Count"] = -1 if setting == "all" else parse_uint(setting)
         elif name == "driver":
-            request["Driver"] = given
+            request["Driver"] = setting
         else:
-            request["Capabilities"] = [["gpu", *given.split(",")]]
+            request["Capabilities"] = [["gpu", *setting.split(",")]]
     return [request]
 
 
@@ -84,8 +84,8 @@ def parse_ulimit(text: str) -> dict[str, Any]:
     return {"Name": name, "Soft": low, "Hard": high}
 
 
-def _path_and_value(text: str, what: str) -> tuple[str, str]:
+def _path_and_value(text: str, placeholder: str) -> tuple[str, str]:
     path, colon, value = text.rpartition(":")
     if not colon or not path.startswith("/dev/"):
-        raise ValueError(f"invalid argument {text!r}: write /dev/PATH:{what}")
+        raise ValueError(f"invalid argument {text!r}: write /dev/PATH:{placeholder}")
     return path, value

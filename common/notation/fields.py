@@ -7,8 +7,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-def parse_fields(text: str, known: Iterable[str] = ()) -> list[tuple[str, str | None]]:
-    """Return (lowercase name, value or None) pairs in order. Quotes protect commas. Raises ValueError for a name not in `known`."""
+def parse_fields(text: str, allowed: Iterable[str] = ()) -> list[tuple[str, str | None]]:
+    """Return (lowercase name, value or None) pairs in order. Quotes protect commas. Raises ValueError for a name not in `allowed`."""
     import csv
 
     try:
@@ -19,8 +19,8 @@ def parse_fields(text: str, known: Iterable[str] = ()) -> list[tuple[str, str | 
     for cell in cells:
         name, equals, value = cell.partition("=")
         name = name.strip().lower()
-        if known and name not in known:
-            raise ValueError(f"invalid field {name!r} in {text!r}: known are {', '.join(known)}")
+        if allowed and name not in allowed:
+            raise ValueError(f"invalid field {name!r} in {text!r}: known are {', '.join(allowed)}")
         fields.append((name, value if equals else None))
     if not fields:
         raise ValueError("invalid argument: the value is empty")
@@ -29,11 +29,11 @@ def parse_fields(text: str, known: Iterable[str] = ()) -> list[tuple[str, str | 
 
 def parse_bool_field(name: str, value: str | None) -> bool:
     """Parse a boolean option. A name without a value is true."""
-    words = {"1": True, "true": True, "0": False, "false": False}
-    found = True if value is None else words.get(value.lower())
-    if found is None:
+    booleans = {"1": True, "true": True, "0": False, "false": False}
+    flag = True if value is None else booleans.get(value.lower())
+    if flag is None:
         raise ValueError(f"invalid value {value!r} of {name}: true or false is needed")
-    return found
+    return flag
 
 
 def parse_int_field(name: str, value: str | None, base: int = 10) -> int:

@@ -39,10 +39,10 @@ def ip_from_mac(mac: str, subnets: Iterable[IPv4Network | IPv6Network]) -> IPv4A
         return None
     from ipaddress import ip_address
 
-    known = sorted(subnets, key=lambda subnet: subnet.version)
-    end = bytes.fromhex(mac.removeprefix(_DERIVED_PREFIX).replace(":", ""))
-    for subnet in known:
-        address = ip_address(subnet.network_address.packed[:-4] + end)
-        if subnet.version == known[0].version and address in subnet:
+    ordered = sorted(subnets, key=lambda subnet: subnet.version)
+    suffix = bytes.fromhex(mac.removeprefix(_DERIVED_PREFIX).replace(":", ""))
+    for subnet in ordered:
+        address = ip_address(subnet.network_address.packed[:-4] + suffix)
+        if subnet.version == ordered[0].version and address in subnet:
             return address
     return None

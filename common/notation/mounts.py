@@ -108,10 +108,10 @@ def _set_type(mount: Mount, name: str, value: str | None) -> None:
 
 def _set_recursive(mount: Mount, name: str, value: str | None) -> None:
     settings = {"enabled": {}, "disabled": {"NonRecursive": True}, "writable": {"ReadOnlyNonRecursive": True}}
-    chosen = {**settings, "readonly": {"ReadOnlyForceRecursive": True}}.get(value or "")
-    if chosen is None:
+    options = {**settings, "readonly": {"ReadOnlyForceRecursive": True}}.get(value or "")
+    if options is None:
         raise ValueError(f"invalid bind-recursive {value!r}: known are enabled, disabled, writable, readonly")
-    mount.setdefault("BindOptions", {}).update(chosen)
+    mount.setdefault("BindOptions", {}).update(options)
 
 
 def _set_tmpfs_size(mount: Mount, name: str, value: str | None) -> None:

@@ -20,8 +20,8 @@ def parse_network(text: str) -> Attachment:
             raise ValueError("invalid network: the name is empty")
         return text, {}
     name, settings = "", {}  # type: str, dict[str, Any]
-    for field, given in parse_fields(text, _FIELDS):
-        value = given or ""
+    for field, raw in parse_fields(text, _FIELDS):
+        value = raw or ""
         if not value:
             raise ValueError(f"invalid network {text!r}: {field} needs a value")
         if field == "name":
@@ -57,11 +57,11 @@ def set_endpoint_address(settings: dict[str, Any], field: str, value: str) -> No
 
 def parse_host(text: str) -> str:
     """Normalize name:ip or name=ip to name:ip. An IPv6 address may be in brackets."""
-    positions = [text.index(mark) for mark in "=:" if mark in text]
+    positions = [text.index(separator) for separator in "=:" if separator in text]
     if not positions:
         raise ValueError(f"invalid host {text!r}: write NAME:ADDRESS")
-    at = min(positions)
-    name, ip = text[:at], text[at + 1 :].removeprefix("[").removesuffix("]")
+    index = min(positions)
+    name, ip = text[:index], text[index + 1 :].removeprefix("[").removesuffix("]")
     if not name or not ip:
         raise ValueError(f"invalid host {text!r}: write NAME:ADDRESS")
     if ip != "host-gateway":

@@ -37,10 +37,10 @@ def read_lines(path: str) -> list[str]:
         raise ValueError(f"cannot read {path}: {error}") from None
 
 
-def collect_environment(files: Iterable[str], given: Iterable[str], env: Mapping[str, str] = os.environ) -> list[str]:
+def collect_environment(files: Iterable[str], flags: Iterable[str], env: Mapping[str, str] = os.environ) -> list[str]:
     """Build the API's Env list from files, then flags. A bare NAME takes its value from `env`, or is omitted."""
     settings = [_validate_variable(line, path) for path in files for line in read_lines(path)]
-    settings += [_validate_variable(text, "") for text in given]
+    settings += [_validate_variable(text, "") for text in flags]
     result = []
     for setting in settings:
         name, equals, _ = setting.partition("=")
@@ -51,9 +51,9 @@ def collect_environment(files: Iterable[str], given: Iterable[str], env: Mapping
     return result
 
 
-def collect_labels(files: Iterable[str], given: Iterable[tuple[str, str]]) -> dict[str, str]:
+def collect_labels(files: Iterable[str], flags: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Merge labels from files and flags. Flags take precedence."""
-    return dict([*(parse_label(line) for path in files for line in read_lines(path)), *given])
+    return dict([*(parse_label(line) for path in files for line in read_lines(path)), *flags])
 
 
 def _validate_variable(setting: str, path: str) -> str:

@@ -25,10 +25,10 @@ def parse_restart(text: str) -> dict[str, Any]:
 
 def parse_security_options(options: Iterable[str]) -> dict[str, Any]:
     """Convert --security-opt values to HostConfig fields, inlining seccomp profiles and expanding `systempaths`."""
-    given = list(options)
-    kept = inline_seccomp_profiles(option for option in given if option != _UNCONFINED_SYSTEM_PATHS)
-    result: dict[str, Any] = {"MaskedPaths": [], "ReadonlyPaths": []} if _UNCONFINED_SYSTEM_PATHS in given else {}
-    return {**result, "SecurityOpt": kept} if kept else result
+    values = list(options)
+    inlined = inline_seccomp_profiles(option for option in values if option != _UNCONFINED_SYSTEM_PATHS)
+    result: dict[str, Any] = {"MaskedPaths": [], "ReadonlyPaths": []} if _UNCONFINED_SYSTEM_PATHS in values else {}
+    return {**result, "SecurityOpt": inlined} if inlined else result
 
 
 def inline_seccomp_profiles(options: Iterable[str]) -> list[str]:
@@ -72,9 +72,9 @@ def _read_profile(path: str) -> str:
         raise ValueError(f"the seccomp profile {path} is not JSON: {error}") from None
 
 
-def health_test(command: str | None, none: bool) -> list[str] | None:
+def health_test(command: str | None, disabled: bool) -> list[str] | None:
     """Build Healthcheck.Test, or return None if neither option was given."""
-    if none:
+    if disabled:
         return ["NONE"]
     if command is None:
         return None

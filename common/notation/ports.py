@@ -82,14 +82,14 @@ def _pair_ranges(container: str, host: str, text: str) -> Iterator[tuple[int, st
         raise ValueError(f"invalid port {text!r}: the ranges {host} and {container} are not of one length")
 
 
-def port_range(text: str, whole: str) -> tuple[int, int]:
+def port_range(text: str, argument: str) -> tuple[int, int]:
     first, dash, last = text.partition("-")
     try:
         low, high = int(first), int(last if dash else first)
     except ValueError:
-        raise ValueError(f"invalid port {whole!r}: {text!r} is no port or range of ports") from None
+        raise ValueError(f"invalid port {argument!r}: {text!r} is no port or range of ports") from None
     if not 0 < low <= high <= 65535:
-        raise ValueError(f"invalid port {whole!r}: {text!r} is not within 1 to 65535")
+        raise ValueError(f"invalid port {argument!r}: {text!r} is not within 1 to 65535")
     return low, high
 
 

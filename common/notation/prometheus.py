@@ -22,14 +22,14 @@ def parse_selector(text: str) -> Series:
 def sum_samples(page: str, selector: Series) -> float | None:
     """Return the sum of the matching samples, or None if there are none."""
     name, labels = selector
-    found = []
+    samples = []
     for line in page.splitlines():
         if not line.startswith(name) or (match := _SERIES.match(line)) is None:
             continue
         series, value = _series(match), line[match.end() :].split()
         if series[0] == name and labels <= series[1] and value and not isnan(number := float(value[0])):
-            found.append(number)
-    return sum(found) if found else None
+            samples.append(number)
+    return sum(samples) if samples else None
 
 
 def _series(match: re.Match[str]) -> Series:

@@ -19,8 +19,8 @@ def parse_canary_wait(text: str) -> int:
     from common.notation.units import parse_duration
 
     try:
-        if quiet := parse_duration(text):
-            return quiet
+        if duration := parse_duration(text):
+            return duration
     except ValueError:
         pass
     raise ValueError(f"invalid value {text!r}: write {APPROVE}, or for how long no task may fail, as 5m")

@@ -17,19 +17,19 @@ _ROUTING_FIELDS = {"policy": "Policy", "health-port": "HealthPort", "proxy-proto
 def parse_file_reference(text: str) -> dict[str, Any]:
     """Parse a secret or config, NAME or source=NAME,target=PATH,uid=U,gid=G,mode=0400, to {"Name": …, "File": {…}}."""
     if "=" not in text and "," not in text:
-        given: dict[str, str | None] = {"source": text}
+        fields: dict[str, str | None] = {"source": text}
     else:
-        given = dict(parse_fields(text, ("source", "src", "target", "uid", "gid", "mode")))
-    source = given.get("source") or given.get("src")
+        fields = dict(parse_fields(text, ("source", "src", "target", "uid", "gid", "mode")))
+    source = fields.get("source") or fields.get("src")
     if not source:
         raise ValueError(f"invalid argument {text!r}: source is required")
-    mode = given.get("mode")
+    mode = fields.get("mode")
     return {
         "Name": source,
         "File": {
-            "Name": given.get("target") or source,
-            "UID": given.get("uid") or "0",
-            "GID": given.get("gid") or "0",
+            "Name": fields.get("target") or source,
+            "UID": fields.get("uid") or "0",
+            "GID": fields.get("gid") or "0",
             "Mode": 0o444 if mode is None else parse_int_field("mode", mode, 8 if mode.startswith("0") else 10),
         },
     }
@@ -43,27 +43,27 @@ def parse_service_ports(text: str) -> list[dict[str, Any]]:
     """
     if "=" not in text:
         return [port for p in parse_published(text) for port in _port_configs(p.key, p.host, "ingress", p.ip)]
-    given = dict(parse_fields(text, ("target", "published", "protocol", "mode", "host-ip", *_ROUTING_FIELDS)))
-    protocol, mode = given.get("protocol") or "tcp", given.get("mode") or "ingress"
+    fields = dict(parse_fields(text, ("target", "published", "protocol", "mode", "host-ip", *_ROUTING_FIELDS)))
+    protocol, mode = fields.get("protocol") or "tcp", fields.get("mode") or "ingress"
     if protocol not in PROTOCOLS or mode not in PUBLISH_MODES:
         raise ValueError(
             f"invalid port {text!r}: protocol is one of {', '.join(PROTOCOLS)}, mode of {', '.join(PUBLISH_MODES)}"
         )
-    published = given.get("published")
-    ports = parse_published(f"{published + ':' if published else ''}{given.get('target') or ''}/{protocol}")
+    published = fields.get("published")
+    ports = parse_published(f"{published + ':' if published else ''}{fields.get('target') or ''}/{protocol}")
     return [
-        {**port, **_routing_options(text, given)}
+        {**port, **_routing_options(text, fields)}
         for p in ports
-        for port in _port_configs(p.key, p.host, mode, given.get("host-ip") or "")
+        for port in _port_configs(p.key, p.host, mode, fields.get("host-ip") or "")
     ]
 
 
-def _routing_options(text: str, given: dict[str, str | None]) -> dict[str, Any]:
+def _routing_options(text: str, fields: dict[str, str | None]) -> dict[str, Any]:
     """Return the options that control how connections reach tasks. The manager validates them."""
-    way: dict[str, Any] = {_ROUTING_FIELDS[name]: given[name] for name in _ROUTING_FIELDS if given.get(name)}
-    if "HealthPort" in way:
-        way["HealthPort"], _ = port_range(way["HealthPort"], text)
-    return way
+    options: dict[str, Any] = {_ROUTING_FIELDS[name]: fields[name] for name in _ROUTING_FIELDS if fields.get(name)}
+    if "HealthPort" in options:
+        options["HealthPort"], _ = port_range(options["HealthPort"], text)
+    return options
 
 
 def _port_configs(key: str, host: str, mode: str, ip: str) -> list[dict[str, Any]]:
@@ -93,8 +93,8 @@ def parse_preference(text: str) -> dict[str, Any]:
 def parse_service_network(text: str) -> dict[str, Any]:
     """Parse a network attachment, with its name as Target. Static addresses are not allowed."""
     name, settings = parse_network(text)
-    unfit = settings.keys() - {"Aliases", "DriverOpts"}
-    if unfit:
+    unsupported = settings.keys() - {"Aliases", "DriverOpts"}
+    if unsupported:
         raise ValueError(f"invalid network {text!r}: a service chooses only alias and driver-opt")
     return {"Target": name, **settings}
 

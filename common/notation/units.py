@@ -37,16 +37,16 @@ def parse_duration(text: str) -> int:
     return total
 
 
-def duration_text(count: int) -> str:
+def duration_text(nanoseconds: int) -> str:
     """Format nanoseconds as a Go duration, such as 1m30s."""
-    if not count:
+    if not nanoseconds:
         return "0s"
-    whole, rest = divmod(count, 10**9)
+    whole, rest = divmod(nanoseconds, 10**9)
     if not whole:
         name, unit = next((n, u) for n, u in (("ms", 10**6), ("µs", 10**3), ("ns", 1)) if rest >= u)
         return f"{rest / unit:g}{name}"
-    hours, minutes, left = whole // 3600, whole % 3600 // 60, whole % 60 + rest / 10**9
-    return (f"{hours}h" if hours else "") + (f"{minutes}m" if hours or minutes else "") + f"{left:g}s"
+    hours, minutes, seconds = whole // 3600, whole % 3600 // 60, whole % 60 + rest / 10**9
+    return (f"{hours}h" if hours else "") + (f"{minutes}m" if hours or minutes else "") + f"{seconds:g}s"
 
 
 def parse_cpus(text: str) -> int:

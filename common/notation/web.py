@@ -56,22 +56,22 @@ _SCHEMES = {"http://": "off", "https://": ""}
 
 def parse_route(text: str) -> dict[str, Any]:
     """Parse the short syntax to the API form of a WebRoute. Raises ValueError."""
-    given = text.strip()
-    scheme = next((known for known in _SCHEMES if given.lower().startswith(known)), "")
-    place, slash, path = given[len(scheme) :].partition("/")
-    host, colon, port = place.partition(":")
-    if not host or (colon and not port.isdecimal()) or "//" in path or any(c in given for c in " ,?#@"):
+    address = text.strip()
+    scheme = next((prefix for prefix in _SCHEMES if address.lower().startswith(prefix)), "")
+    host_port, slash, path = address[len(scheme) :].partition("/")
+    host, colon, port = host_port.partition(":")
+    if not host or (colon and not port.isdecimal()) or "//" in path or any(c in address for c in " ,?#@"):
         raise ValueError(
             f"invalid web address {text!r}: write a name, the tasks' port and a path as needed: shop.example.com:8000/api"
         )
-    found: dict[str, Any] = {"Host": _to_ascii_hostname(host, text)}
+    route: dict[str, Any] = {"Host": _to_ascii_hostname(host, text)}
     if slash and path.strip("/"):
-        found["Path"] = f"/{path.rstrip('/')}"
+        route["Path"] = f"/{path.rstrip('/')}"
     if port:
-        found["Port"] = int(port)
+        route["Port"] = int(port)
     if scheme and _SCHEMES[scheme]:
-        found["TLS"] = _SCHEMES[scheme]
-    return found
+        route["TLS"] = _SCHEMES[scheme]
+    return route
 
 
 def normalize_hostname(name: str) -> str:
@@ -86,57 +86,57 @@ def parse_web_flag(text: str) -> dict[str, Any]:
     """Parse --web: the short syntax, or address=…,port=…,headers=NAME:VALUE. Raises ValueError."""
     if "=" not in text.partition("/")[0]:
         return parse_route(text)
-    known = ("address", *(name.replace("_", "-") for name in ROUTE_SETTINGS))
-    fields = parse_fields(text, known)
+    allowed = ("address", *(name.replace("_", "-") for name in ROUTE_SETTINGS))
+    fields = parse_fields(text, allowed)
     address = next((value for name, value in fields if name == "address"), None)
     if not address:
         raise ValueError(f"invalid web address {text!r}: address is required")
-    found = parse_route(address)
+    route = parse_route(address)
     for name, value in fields:
         if name != "address":
-            _add_setting(found, name.replace("-", "_"), value)
-    return found
+            _add_setting(route, name.replace("-", "_"), value)
+    return route
 
 
 def parse_route_labels(labels: Mapping[str, str]) -> list[dict[str, Any]]:
     """Return the routes that a service's labels define. Raises ValueError."""
     addresses = labels.get(WEB_LABEL, "")
-    found = [parse_route(address) for address in addresses.split(",") if address.strip()]
-    for label, value in labels.items() if found else ():
+    routes = [parse_route(address) for address in addresses.split(",") if address.strip()]
+    for label, value in labels.items() if routes else ():
         if label.startswith(f"{WEB_LABEL}."):
             name, _, key = label.removeprefix(f"{WEB_LABEL}.").replace("-", "_").partition(".")
             if name not in ROUTE_SETTINGS:
                 raise ValueError(
-                    f"unknown label {label}: known are {', '.join(f'{WEB_LABEL}.{known}' for known in ROUTE_SETTINGS)}"
+                    f"unknown label {label}: known are {', '.join(f'{WEB_LABEL}.{setting}' for setting in ROUTE_SETTINGS)}"
                 )
             if name in _SPEC_ONLY_SETTINGS:
                 raise ValueError(
                     f"{name} cannot be set by label {label}: use --web address=…,{name}=…, or a compose file"
                 )
-            for address in found:
+            for address in routes:
                 _add_setting(address, name, f"{label.rpartition('.')[2]}:{value}" if key else value)
-    return found
+    return routes
 
 
-def _add_setting(found: dict[str, Any], name: str, value: str | None) -> None:
+def _add_setting(route: dict[str, Any], name: str, value: str | None) -> None:
     """Add one setting to a route. Lists accumulate across calls, and pairs are written NAME:VALUE."""
     field, kind = ROUTE_SETTINGS[name]
     if kind == BOOLEAN:
-        found[field] = parse_bool_field(name, value)
+        route[field] = parse_bool_field(name, value)
         return
     if not value:
         raise ValueError(f"invalid web address: {name} needs a value")
     if kind == STRING_LIST:
-        found[field] = [*found.get(field, ()), *value.replace(",", " ").split()]
+        route[field] = [*route.get(field, ()), *value.replace(",", " ").split()]
     elif kind == LINES:
-        found[field] = [*found.get(field, ()), value]
+        route[field] = [*route.get(field, ()), value]
     elif kind == PAIRS:
         key, colon, rest = value.partition(":")
         if not colon:
             raise ValueError(f"invalid value {value!r} of {name}: write NAME:VALUE")
-        found[field] = {**found.get(field, {}), key.strip(): rest.strip()}
+        route[field] = {**route.get(field, {}), key.strip(): rest.strip()}
     else:
-        found[field] = _parse_scalar(kind, name, value)
+        route[field] = _parse_scalar(kind, name, value)
 
 
 def _parse_scalar(kind: str, name: str, value: str) -> int | str:
@@ -149,7 +149,7 @@ def _parse_scalar(kind: str, name: str, value: str) -> int | str:
 
 def _to_ascii_hostname(host: str, text: str) -> str:
     """Convert a hostname to the lowercase ASCII (IDNA) form used in DNS and in requests."""
-    star, name = ("*.", host[2:]) if host.startswith("*.") else ("", host)
+    wildcard, name = ("*.", host[2:]) if host.startswith("*.") else ("", host)
     name = name.rstrip(".").lower()
     if not name.isascii():
         try:
@@ -159,7 +159,7 @@ def _to_ascii_hostname(host: str, text: str) -> str:
     parts = name.split(".")
     if len(name) > 253 or not all(0 < len(part) < 64 and _is_dns_label(part) for part in parts):
         raise ValueError(f"invalid web address {text!r}: {host!r} is no name that DNS knows")
-    return f"{star}{name}"
+    return f"{wildcard}{name}"
 
 
 def _is_dns_label(part: str) -> bool:

@@ -102,40 +102,42 @@ def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
 
     Membership findings come first within a level, because they explain what a disconnected node reports about others.
     """
-    return sorted(findings, key=lambda one: (LEVELS.index(one.level), one.topic != MEMBERSHIP, one.node, one.topic))
+    return sorted(findings, key=lambda f: (LEVELS.index(f.level), f.topic != MEMBERSHIP, f.node, f.topic))
 
 
-def network_finding(found: Difference) -> Finding:
+def network_finding(difference: Difference) -> Finding:
     """Convert a difference found by `network doctor` to a finding."""
-    where = f"network {found.network}: " if found.network else ""
-    if found.thing.startswith(FORWARDING_BLOCKED):
+    prefix = f"network {difference.network}: " if difference.network else ""
+    if difference.thing.startswith(FORWARDING_BLOCKED):
         return Finding(
             level=ERROR,
             topic="firewall",
-            text=where + found.text,
+            text=prefix + difference.text,
             next="run that command, by which it lets them through",
         )
-    if found.repaired:
-        return Finding(level=REPAIRED, topic="network", text=where + found.text)
-    return Finding(level=ERROR, topic="network", text=where + found.text, next="`shoal doctor --repair`")
+    if difference.repaired:
+        return Finding(level=REPAIRED, topic="network", text=prefix + difference.text)
+    return Finding(level=ERROR, topic="network", text=prefix + difference.text, next="`shoal doctor --repair`")
 
 
-def expiry_findings(what: str, certificate: Certificate, now: float, step: str) -> Iterator[Finding]:
+def expiry_findings(subject: str, certificate: Certificate, now: float, remedy: str) -> Iterator[Finding]:
     """Yield a finding if the certificate has expired, or has less than 30 days and less than a quarter of its lifetime left."""
-    left, whole = certificate.not_after - now, certificate.not_after - certificate.not_before
-    if left <= 0:
-        yield Finding(level=ERROR, topic="certificates", text=f"the certificate of {what} is over", next=step)
-    elif left < min(_EXPIRY_WARNING_PERIOD, whole / 4):
-        rest = f"{left / _DAY:.0f} days" if left > 2 * _DAY else f"{left / 3600:.0f} hours"
-        yield Finding(level=WARNING, topic="certificates", text=f"the certificate of {what} ends in {rest}", next=step)
+    remaining, lifetime = certificate.not_after - now, certificate.not_after - certificate.not_before
+    if remaining <= 0:
+        yield Finding(level=ERROR, topic="certificates", text=f"the certificate of {subject} is over", next=remedy)
+    elif remaining < min(_EXPIRY_WARNING_PERIOD, lifetime / 4):
+        period = f"{remaining / _DAY:.0f} days" if remaining > 2 * _DAY else f"{remaining / 3600:.0f} hours"
+        yield Finding(
+            level=WARNING, topic="certificates", text=f"the certificate of {subject} ends in {period}", next=remedy
+        )
 
 
 def clock_skew_findings(ahead: float, behind: float, other: str = "the manager's") -> Iterator[Finding]:
     """Yield a finding if the node's clock is skewed. `ahead` and `behind` are lower bounds in seconds, relative to the `other` clock."""
-    apart = max(ahead, behind)
-    if apart > CLOCK_SKEW_WARNING:
-        text = f"the clock of this node is {apart:.0f} seconds {'ahead of' if ahead > behind else 'behind'} {other}"
-        level = ERROR if apart > CLOCK_SKEW_ERROR else WARNING
+    skew = max(ahead, behind)
+    if skew > CLOCK_SKEW_WARNING:
+        text = f"the clock of this node is {skew:.0f} seconds {'ahead of' if ahead > behind else 'behind'} {other}"
+        level = ERROR if skew > CLOCK_SKEW_ERROR else WARNING
         yield Finding(
             level=level, topic="clock", text=text, next="`timedatectl set-ntp true` on every machine, or install chrony"
         )

@@ -74,9 +74,9 @@ class PrepareRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):
     backup: bytes
 
 
-def pack_backup(cluster_id: str, made: str, content: BackupContent) -> bytes:
+def pack_backup(cluster_id: str, created_at: str, content: BackupContent) -> bytes:
     """Build an unencrypted backup."""
-    return _assemble(BackupHeader(cluster_id=cluster_id, made=made), msgspec.msgpack.encode(content))
+    return _assemble(BackupHeader(cluster_id=cluster_id, made=created_at), msgspec.msgpack.encode(content))
 
 
 def read_backup_header(data: Bytes) -> BackupHeader:
@@ -86,33 +86,33 @@ def read_backup_header(data: Bytes) -> BackupHeader:
 
 def encrypt_backup(data: bytes, passphrase: bytes) -> bytes:
     """Encrypt a backup with the passphrase."""
-    head, body = _split(data)
-    sealing = EncryptionParams(os.urandom(SALT_SIZE), os.urandom(NONCE_SIZE), SCRYPT_COST)
-    sealed_head = msgspec.structs.replace(head, sealing=sealing)
-    return _assemble(sealed_head, _cipher(sealing, passphrase).encrypt(sealing.nonce, body, _encode(sealed_head)))
+    header, body = _split(data)
+    params = EncryptionParams(os.urandom(SALT_SIZE), os.urandom(NONCE_SIZE), SCRYPT_COST)
+    new_header = msgspec.structs.replace(header, sealing=params)
+    return _assemble(new_header, _cipher(params, passphrase).encrypt(params.nonce, body, _encode(new_header)))
 
 
 def decrypt_backup(data: bytes, passphrase: bytes) -> bytes:
     """Decrypt a backup. Raises Unauthorized if the passphrase is wrong."""
     from cryptography.exceptions import InvalidTag
 
-    head, body = _split(data)
-    if head.sealing is None:
+    header, body = _split(data)
+    if header.sealing is None:
         return data
-    cost = head.sealing.cost
-    if not 1 < cost <= _MAX_SCRYPT_COST or cost & (cost - 1) or len(head.sealing.nonce) != NONCE_SIZE:
+    cost = header.sealing.cost
+    if not 1 < cost <= _MAX_SCRYPT_COST or cost & (cost - 1) or len(header.sealing.nonce) != NONCE_SIZE:
         raise _corrupt_error()
     try:
-        plain = _cipher(head.sealing, passphrase).decrypt(head.sealing.nonce, body, _encode(head))
+        plain = _cipher(header.sealing, passphrase).decrypt(header.sealing.nonce, body, _encode(header))
     except InvalidTag:
         raise Unauthorized("this passphrase does not open the backup") from None
-    return _assemble(msgspec.structs.replace(head, sealing=None), plain)
+    return _assemble(msgspec.structs.replace(header, sealing=None), plain)
 
 
 def unpack_backup(data: bytes) -> BackupContent:
     """Return the content of an unencrypted backup. Raises InvalidArgument."""
-    head, body = _split(data)
-    if head.sealing is not None:
+    header, body = _split(data)
+    if header.sealing is not None:
         raise InvalidArgument("the backup is sealed: open it with its passphrase (`shoal cluster restore`)")
     try:
         return msgspec.msgpack.decode(body, type=BackupContent)
@@ -120,37 +120,37 @@ def unpack_backup(data: bytes) -> BackupContent:
         raise _corrupt_error() from None
 
 
-def _assemble(head: BackupHeader, body: Bytes) -> bytes:
-    encoded = _encode(head)
-    whole = b"".join((MAGIC, len(encoded).to_bytes(4, "big"), encoded, body))
-    return whole + hashlib.sha256(whole).digest()
+def _assemble(header: BackupHeader, body: Bytes) -> bytes:
+    encoded = _encode(header)
+    payload = b"".join((MAGIC, len(encoded).to_bytes(4, "big"), encoded, body))
+    return payload + hashlib.sha256(payload).digest()
 
 
 def _split(data: Bytes) -> tuple[BackupHeader, memoryview]:
     view = memoryview(data)
     if view[: len(MAGIC)] != MAGIC:
         raise InvalidArgument("this is no backup of a cluster: `shoal cluster backup` writes one")
-    whole, digest = view[:-_DIGEST_SIZE], view[-_DIGEST_SIZE:]
-    if hashlib.sha256(whole).digest() != digest:
+    payload, digest = view[:-_DIGEST_SIZE], view[-_DIGEST_SIZE:]
+    if hashlib.sha256(payload).digest() != digest:
         raise _corrupt_error()
     start = len(MAGIC) + 4
-    end = start + int.from_bytes(whole[len(MAGIC) : start], "big")
-    _check_format(whole[start:end])
+    end = start + int.from_bytes(payload[len(MAGIC) : start], "big")
+    _check_format(payload[start:end])
     try:
-        return msgspec.msgpack.decode(whole[start:end], type=BackupHeader), whole[end:]
+        return msgspec.msgpack.decode(payload[start:end], type=BackupHeader), payload[end:]
     except (msgspec.DecodeError, ValueError):
         raise _corrupt_error() from None
 
 
-def _check_format(head: memoryview) -> None:
+def _check_format(header: memoryview) -> None:
     """Check the format number first, because it is the only header field that newer versions must keep."""
     try:
-        found = msgspec.msgpack.decode(head)["format"]
+        version = msgspec.msgpack.decode(header)["format"]
     except (msgspec.DecodeError, LookupError, TypeError, ValueError):
         raise _corrupt_error() from None
-    if found != FORMAT:
+    if version != FORMAT:
         raise InvalidArgument(
-            f"the backup is of format {found}, this version knows {FORMAT}: restore it by a newer Shoal"
+            f"the backup is of format {version}, this version knows {FORMAT}: restore it by a newer Shoal"
         )
 
 
@@ -158,8 +158,8 @@ def _corrupt_error() -> InvalidArgument:
     return InvalidArgument("the backup is damaged: its checksum is wrong. Use another copy of it")
 
 
-def _cipher(sealing: EncryptionParams, passphrase: bytes) -> AESGCM:
+def _cipher(params: EncryptionParams, passphrase: bytes) -> AESGCM:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
     from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
-    return AESGCM(Scrypt(salt=sealing.salt, length=32, n=sealing.cost, r=8, p=1).derive(passphrase))
+    return AESGCM(Scrypt(salt=params.salt, length=32, n=params.cost, r=8, p=1).derive(passphrase))

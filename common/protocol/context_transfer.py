@@ -30,22 +30,22 @@ def encode_record(data: bytes) -> bytes:
 
 def decode_records(data: bytes) -> Iterator[bytes]:
     """Yield the payload of each record. Raises ValueError if the last one is truncated."""
-    at = 0
-    while at < len(data):
-        start = at + 4
-        at = start + int.from_bytes(data[at:start], "big")
-        if at > len(data):
+    offset = 0
+    while offset < len(data):
+        start = offset + 4
+        offset = start + int.from_bytes(data[offset:start], "big")
+        if offset > len(data):
             raise ValueError("it ends in the middle of a record")
-        yield data[start:at]
+        yield data[start:offset]
 
 
-def encode_transfer_header(listing: bytes, numbers: Collection[int]) -> bytes:
+def encode_transfer_header(listing: bytes, indexes: Collection[int]) -> bytes:
     """Encode the part of a transfer that precedes the chunks."""
-    return encode_record(listing) + encode_record(struct.pack(f">{len(numbers)}I", *numbers))
+    return encode_record(listing) + encode_record(struct.pack(f">{len(indexes)}I", *indexes))
 
 
-def encode_chunk(number: int, data: bytes) -> bytes:
-    return CHUNK_HEADER.pack(number, len(data)) + data
+def encode_chunk(index: int, data: bytes) -> bytes:
+    return CHUNK_HEADER.pack(index, len(data)) + data
 
 
 def encode_entry(name: str, mode: int, status: os.stat_result, link: str, now: int) -> bytes:
@@ -54,12 +54,12 @@ def encode_entry(name: str, mode: int, status: os.stat_result, link: str, now: i
     `link` is a symlink's target or an earlier hard link to the same file. `now` is a time in nanoseconds taken before the stat
     call. The stamp changes whenever the content may have changed. It uses ctime, which, unlike mtime, cannot be set back.
     """
-    changed = status.st_ctime_ns
-    stamp = _STAMP.pack(changed, status.st_ino) if is_timestamp_reliable(changed, now) else os.urandom(_STAMP.size)
-    facts = ENTRY_HEADER.pack(mode, status.st_size, status.st_mtime_ns // _SECOND, status.st_rdev, stamp)
-    return facts + os.fsencode(f"{name}\0{link}")
+    ctime = status.st_ctime_ns
+    stamp = _STAMP.pack(ctime, status.st_ino) if is_timestamp_reliable(ctime, now) else os.urandom(_STAMP.size)
+    header = ENTRY_HEADER.pack(mode, status.st_size, status.st_mtime_ns // _SECOND, status.st_rdev, stamp)
+    return header + os.fsencode(f"{name}\0{link}")
 
 
-def is_timestamp_reliable(moment: int, now: int) -> bool:
-    """Return whether a change after `now` would get a timestamp other than `moment`. Within one file system clock tick it would not."""
-    return moment < now - (_TICK if moment % _SECOND else _COARSE_TICK)
+def is_timestamp_reliable(timestamp: int, now: int) -> bool:
+    """Return whether a change after `now` would get a timestamp other than `timestamp`. Within one file system clock tick it would not."""
+    return timestamp < now - (_TICK if timestamp % _SECOND else _COARSE_TICK)

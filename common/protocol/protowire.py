@@ -20,36 +20,36 @@ def encode_varint(value: int) -> bytes:
 
 def iter_fields(data: bytes) -> Iterator[tuple[int, int, Any]]:
     """Yield the number, wire type and value (int or bytes) of each field. Raises ValueError or IndexError."""
-    at = 0
-    while at < len(data):
-        tag, at = _read_varint(data, at)
+    offset = 0
+    while offset < len(data):
+        tag, offset = _read_varint(data, offset)
         wire = tag & 7
         if wire == VARINT:
-            value, at = _read_varint(data, at)
+            value, offset = _read_varint(data, offset)
             yield tag >> 3, wire, value
             continue
         if wire == BYTES:
-            length, at = _read_varint(data, at)
+            length, offset = _read_varint(data, offset)
         elif wire in (_FIXED64, _FIXED32):
             length = 8 if wire == _FIXED64 else 4
         else:
             raise ValueError(f"wire type {wire} is unknown")
-        if at + length > len(data):
+        if offset + length > len(data):
             raise ValueError("it ends in the middle of a field")
-        yield tag >> 3, wire, data[at : at + length]
-        at += length
+        yield tag >> 3, wire, data[offset : offset + length]
+        offset += length
 
 
-def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    if data[at] < 0x80:  # fast path for tags and short lengths
-        return data[at], at + 1
+def _read_varint(data: bytes, offset: int) -> tuple[int, int]:
+    if data[offset] < 0x80:  # fast path for tags and short lengths
+        return data[offset], offset + 1
     result = 0
     for shift in range(0, 70, 7):
-        byte = data[at]
-        at += 1
+        byte = data[offset]
+        offset += 1
         result |= (byte & 0x7F) << shift
         if byte < 0x80:
-            return result, at
+            return result, offset
     raise ValueError("a number is longer than ten bytes")
 
 

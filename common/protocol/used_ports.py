@@ -12,20 +12,20 @@ _CONTAINER_PREFIX = "container "
 
 def used_ports_header(containers: Mapping[str, str], registry: list[int]) -> dict[str, str]:
     """Build the header. `containers` maps ports such as `8080/tcp` to container names."""
-    words = [f"{port}/tcp=" for port in registry] + [f"{port}={name}" for port, name in containers.items()]
-    text = ",".join(words)
+    entries = [f"{port}/tcp=" for port in registry] + [f"{port}={name}" for port, name in containers.items()]
+    text = ",".join(entries)
     return (
         {USED_PORTS_HEADER: text if len(text) <= _MAX_HEADER_LENGTH else text[:_MAX_HEADER_LENGTH].rpartition(",")[0]}
-        if words
+        if entries
         else {}
     )
 
 
 def parse_used_ports(headers: Mapping[str, str]) -> dict[str, str]:
     """Return a description of each port's owner, by port."""
-    pairs = (word.partition("=") for word in headers.get(USED_PORTS_HEADER, "").split(",") if word)
+    pairs = (entry.partition("=") for entry in headers.get(USED_PORTS_HEADER, "").split(",") if entry)
     return {port: f"{_CONTAINER_PREFIX}{name}" if name else REGISTRY_OWNER for port, _, name in pairs}
 
 
-def is_container_owner(who: str) -> bool:
-    return who.startswith(_CONTAINER_PREFIX)
+def is_container_owner(owner: str) -> bool:
+    return owner.startswith(_CONTAINER_PREFIX)

@@ -114,6 +114,6 @@ def is_token(text: str) -> bool:
     return text.startswith(_TOKEN_PREFIX)
 
 
-def credential_digest(shown: bytes) -> bytes:
+def credential_digest(credential: bytes) -> bytes:
     """Return the digest that identifies a token's text or a certificate's DER."""
-    return hashlib.sha256(shown).digest()
+    return hashlib.sha256(credential).digest()

@@ -5,10 +5,10 @@ from __future__ import annotations
 from common.errors import InvalidArgument, Unsupported
 
 
-def check_single_line(what: str, text: str) -> None:
+def check_single_line(field: str, text: str) -> None:
     """Raise InvalidArgument if a value for a line-based file, such as resolv.conf or hosts, has a newline or unprintable character."""
     if not text.isprintable():
-        raise InvalidArgument(f"invalid {what} {text!r}: line breaks and control characters cannot be part of it")
+        raise InvalidArgument(f"invalid {field} {text!r}: line breaks and control characters cannot be part of it")
 
 
 def check_isolation(isolation: str) -> None:

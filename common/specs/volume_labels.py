@@ -31,8 +31,8 @@ def placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
 
 def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumeHomeSpec:
     """Build a volume's spec from its labels. Raises ValueError."""
-    found = {key: _parse_label(key, labels[label]) for key in _PARSERS if (label := f"{LABEL_PREFIX}{key}") in labels}
-    return VolumeHomeSpec(name=name, **found)
+    fields = {key: _parse_label(key, labels[label]) for key in _PARSERS if (label := f"{LABEL_PREFIX}{key}") in labels}
+    return VolumeHomeSpec(name=name, **fields)
 
 
 def _parse_label(key: str, text: str) -> Any:
@@ -50,12 +50,12 @@ def _parse_replica_count(text: str) -> int:
 
 def _parse_failover_after(text: str) -> int:
     try:
-        found = parse_duration(text)
+        duration = parse_duration(text)
     except ValueError as error:
         raise ValueError(f"{error}. This is a time; a command that runs after each copy is called `behind`") from None
-    if found < MIN_FAILOVER_AFTER:
+    if duration < MIN_FAILOVER_AFTER:
         raise ValueError(f"{text} is too short: write 15s or more. A node that restarts takes about a minute")
-    return found
+    return duration
 
 
 def _parse_on_off(text: str) -> bool:

@@ -68,8 +68,8 @@ def _execute_block(node: Block, dot: Any, scope: Scope, out: list[str]) -> None:
         _execute_range(node, dot, inner, out)
         return
     value = _evaluate_pipe(node.pipe, dot, inner)
-    chosen = node.body if is_truthy(value) else node.otherwise
-    execute(chosen, value if node.kind == "with" and is_truthy(value) else dot, inner, out)
+    branch = node.body if is_truthy(value) else node.otherwise
+    execute(branch, value if node.kind == "with" and is_truthy(value) else dot, inner, out)
 
 
 def _execute_range(node: Block, dot: Any, scope: Scope, out: list[str]) -> None:
@@ -79,11 +79,11 @@ def _execute_range(node: Block, dot: Any, scope: Scope, out: list[str]) -> None:
     for key, value in _range_items(values):
         scope.rules.charge()
         empty = False
-        given = {names[0]: value} if len(names) == 1 else dict(zip(names, (key, value), strict=False))
+        bindings = {names[0]: value} if len(names) == 1 else dict(zip(names, (key, value), strict=False))
         try:
-            execute(node.body, value, scope.child(given), out)
-        except _LoopExit as left:
-            if left.kind == "break":
+            execute(node.body, value, scope.child(bindings), out)
+        except _LoopExit as loop_exit:
+            if loop_exit.kind == "break":
                 break
     if empty:
         execute(node.otherwise, dot, scope, out)

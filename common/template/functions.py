@@ -40,15 +40,15 @@ def _length(value: Any) -> int:
     raise TemplateArgumentError(f"a {type_name(value)} has no length")
 
 
-def _printf(form: str, *values: Any) -> str:
-    given = list(values)
+def _printf(fmt: str, *values: Any) -> str:
+    remaining = list(values)
 
     def verb(match: re.Match[str]) -> str:
         if match[4] == "%":
             return "%"
-        if not given:
-            raise TemplateArgumentError(f"printf: too few values for {form!r}")
-        value = given.pop(0)
+        if not remaining:
+            raise TemplateArgumentError(f"printf: too few values for {fmt!r}")
+        value = remaining.pop(0)
         kind = match[4] if match[4] in "dfeEgGxX" else "s"
         text = json.dumps(format_value(value)) if match[4] == "q" else value if kind != "s" else format_value(value)
         try:
@@ -56,8 +56,8 @@ def _printf(form: str, *values: Any) -> str:
         except (TypeError, ValueError):
             raise TemplateArgumentError(f"printf: {match[0]} does not fit {value!r}") from None
 
-    _check_size(sum(int(match[2] or 0) + int(match[3] or 0) for match in _VERB.finditer(form)))
-    return _VERB.sub(verb, form)
+    _check_size(sum(int(match[2] or 0) + int(match[3] or 0) for match in _VERB.finditer(fmt)))
+    return _VERB.sub(verb, fmt)
 
 
 def _check_size(size: int) -> None:

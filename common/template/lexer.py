@@ -48,9 +48,9 @@ def tokenize_template(text: str, rules: Rules) -> Iterator[tuple[str, list[Token
             yield literal, None
             return
         trim_left = text.startswith("-", start + 2) and text[start + 3 : start + 4].isspace()
-        inside, position, trim = _tokenize_action(text, start + (3 if trim_left else 2), rules)
+        tokens, position, trim = _tokenize_action(text, start + (3 if trim_left else 2), rules)
         rules.charge(count=_ACTION_STEPS)
-        yield literal.rstrip() if trim_left else literal, inside
+        yield literal.rstrip() if trim_left else literal, tokens
 
 
 def _tokenize_action(text: str, position: int, rules: Rules) -> tuple[list[Token], int, bool]:

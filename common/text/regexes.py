@@ -30,14 +30,14 @@ class RegexSet:
 
     def matches(self, text: str) -> bool:
         """Return whether any pattern is found in `text`. Raises InvalidArgument once the CPU time budget is spent."""
-        began = time.thread_time()
-        found = any(plain in text for plain in self._literals)
-        if not found and self._regexes:
-            found = bool(self._regexes.Match(_bytes(text[:_MAX_LENGTH])))
-        self._cpu_seconds_left -= time.thread_time() - began
+        started_at = time.thread_time()
+        matched = any(literal in text for literal in self._literals)
+        if not matched and self._regexes:
+            matched = bool(self._regexes.Match(_bytes(text[:_MAX_LENGTH])))
+        self._cpu_seconds_left -= time.thread_time() - started_at
         if self._cpu_seconds_left < 0:
             raise InvalidArgument("the regular expressions take too long: use simpler ones")
-        return found
+        return matched
 
 
 def check_regex(text: str) -> None:
@@ -51,11 +51,11 @@ def compile_regex(expression: str) -> Any:
     import re2
 
     try:
-        found = re2.compile(expression, _options())
+        regex = re2.compile(expression, _options())
     except re2.error as error:
         raise InvalidArgument(error.args[0].decode(errors="replace")) from None
     re2.purge()  # re2 would otherwise cache the last 128 patterns
-    return found
+    return regex
 
 
 def _compile_set(expressions: Collection[str]) -> Any:
@@ -63,15 +63,15 @@ def _compile_set(expressions: Collection[str]) -> Any:
 
     if sum(map(len, expressions)) > _MAX_LENGTH:
         raise InvalidArgument(f"regular expressions of more than {_MAX_LENGTH} characters: use fewer or shorter ones")
-    together = re2.Set.SearchSet(_options())
+    regex_set = re2.Set.SearchSet(_options())
     for text in expressions:
         with suppress(re2.error):
-            together.Add(_bytes(text))
+            regex_set.Add(_bytes(text))
     try:
-        together.Compile()
+        regex_set.Compile()
     except re2.error:
         raise InvalidArgument("the regular expressions are too large: use fewer or simpler ones") from None
-    return together
+    return regex_set
 
 
 def _options() -> Any:

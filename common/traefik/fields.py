@@ -29,19 +29,19 @@ class LabelFields:
 
     def get_list(self, name: str) -> list[str]:
         """Return a list written as name=a,b or as name[0]=a and name[1]=b."""
-        known = [key for key in self._values if key == name or key.startswith(f"{name}[")]
-        return [word.strip() for key in known for word in self.get_str(key).split(",") if word.strip()]
+        keys = [key for key in self._values if key == name or key.startswith(f"{name}[")]
+        return [item.strip() for key in keys for item in self.get_str(key).split(",") if item.strip()]
 
-    def get_int(self, name: str, usual: int = 0) -> int:
-        """Return an integer setting, or the default `usual`. Raises ValueError."""
-        return int(self.get_str(name) or usual)
+    def get_int(self, name: str, default: int = 0) -> int:
+        """Return an integer setting, or the default if it is not set. Raises ValueError."""
+        return int(self.get_str(name) or default)
 
     def is_enabled(self, name: str) -> bool:
         """Return whether a feature is enabled, either explicitly or by any setting nested under it. Raises ValueError."""
-        below = self.get_nested(name)
-        return parse_bool_field(name, self.get_str(name)) if self._values.get(name) else bool(below)
+        nested = self.get_nested(name)
+        return parse_bool_field(name, self.get_str(name)) if self._values.get(name) else bool(nested)
 
     def get_nested(self, name: str) -> dict[str, str]:
         """Return the settings nested under `name`, with keys in their original case."""
-        known = [key for key in self._values if key.startswith(f"{name}.")]
-        return {self._original_names[key][len(name) + 1 :]: self.get_str(key) for key in known}
+        keys = [key for key in self._values if key.startswith(f"{name}.")]
+        return {self._original_names[key][len(name) + 1 :]: self.get_str(key) for key in keys}

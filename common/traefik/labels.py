@@ -63,21 +63,21 @@ class Restriction(NamedTuple):
     priority: int
     entry_points: frozenset[str]
 
-    def overrides(self, way: RouteCandidate) -> bool:
+    def overrides(self, candidate: RouteCandidate) -> bool:
         """Return whether Traefik could give some of the route's requests to the skipped router."""
-        address, place = way.address, self.place
-        if place.host not in ("", address.host) or not (way.onward or self._shares_entry_point(way)):
+        route, scope = candidate.address, self.place
+        if scope.host not in ("", route.host) or not (candidate.onward or self._shares_entry_point(candidate)):
             return False
-        if address.path == place.path:
+        if route.path == scope.path:
             return True
-        is_below = not place.exact and address.path.startswith(f"{place.path}/")
-        return is_below and (way.onward or self.priority >= way.priority)
+        is_below = not scope.exact and route.path.startswith(f"{scope.path}/")
+        return is_below and (candidate.onward or self.priority >= candidate.priority)
 
-    def _shares_entry_point(self, way: RouteCandidate) -> bool:
-        if not self.entry_points or not way.entry_points or self.entry_points & way.entry_points:
+    def _shares_entry_point(self, candidate: RouteCandidate) -> bool:
+        if not self.entry_points or not candidate.entry_points or self.entry_points & candidate.entry_points:
             return True
         # Traefik's static configuration often redirects the whole HTTP entry point to the HTTPS one.
-        return way.address.tls == TLS_OFF and any(map(_TLS_ENTRY_POINT.search, self.entry_points))
+        return candidate.address.tls == TLS_OFF and any(map(_TLS_ENTRY_POINT.search, self.entry_points))
 
 
 @lru_cache(maxsize=1000)
@@ -92,9 +92,9 @@ class _Translator:
         self._sections = {
             kind: _group_labels(labels, f"{_HTTP}{kind}.") for kind in (_ROUTERS, _SERVICES, _MIDDLEWARES)
         }
-        known = (*(f"{_HTTP}{kind}." for kind in self._sections), *_IGNORED_LABELS)
+        prefixes = (*(f"{_HTTP}{kind}." for kind in self._sections), *_IGNORED_LABELS)
         self._notes = [
-            f"label {name} is not understood" for name in sorted(labels) if not name.lower().startswith(known)
+            f"label {name} is not understood" for name in sorted(labels) if not name.lower().startswith(prefixes)
         ]
         self._used: dict[str, LabelFields] = {}  # by label prefix
         self._restrictions: list[Restriction] = []
@@ -102,15 +102,17 @@ class _Translator:
     def translate(self) -> TraefikRoutes:
         if self._labels.get("traefik.enable", "true").lower() not in ("true", "1"):
             return TraefikRoutes()
-        ways = [way for name in sorted(self._sections[_ROUTERS]) for way in self._translate_router(name)]
-        addresses = self._block_restricted_paths(ways, self._merge_candidates(ways))
-        self._notes += [
-            f"{address.host_path} responds with status 503 because its access control is not supported: define it in x-shoal.web"
-            for address in addresses
-            if address.maintenance
+        candidates = [
+            candidate for name in sorted(self._sections[_ROUTERS]) for candidate in self._translate_router(name)
         ]
-        left = (f"label {label}.{name}".rstrip(".") for label, fields in self._used.items() for name in fields.unread)
-        return TraefikRoutes(addresses, (*self._notes, *(f"{label} is not understood" for label in left)))
+        routes = self._block_restricted_paths(candidates, self._merge_candidates(candidates))
+        self._notes += [
+            f"{route.host_path} responds with status 503 because its access control is not supported: define it in x-shoal.web"
+            for route in routes
+            if route.maintenance
+        ]
+        unread = (f"label {label}.{name}".rstrip(".") for label, fields in self._used.items() for name in fields.unread)
+        return TraefikRoutes(routes, (*self._notes, *(f"{label} is not understood" for label in unread)))
 
     def _translate_router(self, name: str) -> list[RouteCandidate]:
         """Return a router's routes, or none if it has an unsupported setting that may protect the service."""
@@ -118,16 +120,16 @@ class _Translator:
         router = self._fields(_ROUTERS, name)
         try:
             tls, steps = _tls_mode(router), [*self._resolve_middlewares(router.get_list("middlewares"))]
-            onward = tls == TLS_OFF and any(step.kind == REDIRECT for step in steps)
-            if onward and "regexp(" in router.get_str("rule").lower():
+            redirects = tls == TLS_OFF and any(step.kind == REDIRECT for step in steps)
+            if redirects and "regexp(" in router.get_str("rule").lower():
                 return []  # a catch-all redirect to HTTPS, which is already the default
-            where = parse_rule(router.get_str("rule"))
+            matches = parse_rule(router.get_str("rule"))
             target = replace(self._backend_settings(router), tls=tls)
             priority = _read_priority(router)
-            changed = [replace(target, host=place.host, path=place.path, exact=place.exact) for place in where]
+            routes = [replace(target, host=match.host, path=match.path, exact=match.exact) for match in matches]
             return [
-                RouteCandidate(_apply_middlewares(steps, address), priority, onward, _read_entry_points(router))
-                for address in changed
+                RouteCandidate(_apply_middlewares(steps, route), priority, redirects, _read_entry_points(router))
+                for route in routes
             ]
         except (ValueError, InvalidArgument) as error:
             if self._may_restrict_access(router):
@@ -149,11 +151,11 @@ class _Translator:
             return True
 
     def _block_restricted_paths(
-        self, ways: Iterable[RouteCandidate], joined: Iterable[WebRoute]
+        self, candidates: Iterable[RouteCandidate], merged: Iterable[WebRoute]
     ) -> tuple[WebRoute, ...]:
         """Add a blocked route for each restricted path, whose requests would otherwise match a shorter path of any service."""
-        routes = {address.host_path: address for address in joined}
-        by_host = {way.address.host: way.address for way in ways}
+        routes = {route.host_path: route for route in merged}
+        by_host = {candidate.address.host: candidate.address for candidate in candidates}
         for host, path, _ in dict.fromkeys(
             restriction.place for restriction in self._restrictions if restriction.place.path
         ):
@@ -166,15 +168,15 @@ class _Translator:
 
     def _backend_settings(self, router: LabelFields) -> WebRoute:
         """Return a route with the backend settings of the router's service."""
-        known = self._sections[_SERVICES]
+        services = self._sections[_SERVICES]
         name, _, provider = router.get_str("service").lower().partition("@")
-        if (provider and provider not in _LABEL_PROVIDERS) or (name and known and name not in known):
+        if (provider and provider not in _LABEL_PROVIDERS) or (name and services and name not in services):
             raise ValueError(f"service {router.get_str('service')} is none of these labels")
-        if not name and len(known) > 1:
-            raise ValueError(f"there are several services: it has to name one of {', '.join(known)}")
-        if not known:
+        if not name and len(services) > 1:
+            raise ValueError(f"there are several services: it has to name one of {', '.join(services)}")
+        if not services:
             return WebRoute()
-        service = self._fields(_SERVICES, name or next(iter(known)))
+        service = self._fields(_SERVICES, name or next(iter(services)))
         protocol = service.get_str("loadbalancer.server.scheme").lower()
         if protocol not in _PROTOCOLS:
             raise ValueError(f"its tasks speak {protocol}")
@@ -185,13 +187,13 @@ class _Translator:
         return WebRoute(port=port, protocol=_PROTOCOLS[protocol], sticky=sticky)
 
     def _resolve_middlewares(self, names: Iterable[str], depth: int = 5) -> Iterator[Middleware]:
-        for given in names:
-            name, _, provider = given.lower().partition("@")
+        for reference in names:
+            name, _, provider = reference.lower().partition("@")
             if name not in self._sections[_MIDDLEWARES] and _HTTPS_REDIRECT_NAME.search(name):
                 yield Middleware(REDIRECT, name, LabelFields({"scheme": "https"}))
                 continue
             if name not in self._sections[_MIDDLEWARES] or (provider and provider not in _LABEL_PROVIDERS) or not depth:
-                raise ValueError(f"middleware {given} is not in the labels of this service")
+                raise ValueError(f"middleware {reference} is not in the labels of this service")
             labels = self._sections[_MIDDLEWARES][name]
             for kind in dict.fromkeys(label.partition(".")[0].lower() for label in labels):
                 label = f"{_HTTP}{_MIDDLEWARES}.{name}.{kind}"
@@ -205,22 +207,22 @@ class _Translator:
     def _fields(self, section: str, name: str) -> LabelFields:
         return self._used.setdefault(f"{_HTTP}{section}.{name}", LabelFields(self._sections[section][name]))
 
-    def _merge_candidates(self, ways: Iterable[RouteCandidate]) -> Iterator[WebRoute]:
+    def _merge_candidates(self, candidates: Iterable[RouteCandidate]) -> Iterator[WebRoute]:
         """Yield one route per host and path, from the router that Traefik would pick. Plain HTTP stays enabled if a router serves it."""
-        places: defaultdict[str, list[RouteCandidate]] = defaultdict(list)
-        for way in ways:
-            places[way.address.host_path].append(way)
-        for at, there in places.items():
-            answering = [way for way in there if not way.onward] or there
-            first = max(answering, key=lambda way: (way.address.tls != TLS_OFF, way.priority)).address
-            if any(getattr(way.address, name) != getattr(first, name) for way in answering for name in _ACCESS_FIELDS):
-                self._notes.append(f"{at} is no web address: its routers let different people in")
-                self._restrictions.append(Restriction(HostPath(first.host, first.path, exact=True), 0, frozenset()))
+        groups: defaultdict[str, list[RouteCandidate]] = defaultdict(list)
+        for c in candidates:
+            groups[c.address.host_path].append(c)
+        for host_path, group in groups.items():
+            serving = [c for c in group if not c.onward] or group
+            route = max(serving, key=lambda c: (c.address.tls != TLS_OFF, c.priority)).address
+            if any(getattr(c.address, name) != getattr(route, name) for c in serving for name in _ACCESS_FIELDS):
+                self._notes.append(f"{host_path} is no web address: its routers let different people in")
+                self._restrictions.append(Restriction(HostPath(route.host, route.path, exact=True), 0, frozenset()))
                 continue
-            if any(restriction.overrides(way) for restriction in self._restrictions for way in answering):
-                first = replace(first, maintenance=True)
-            kinds = {way.address.tls for way in there}
-            yield replace(first, tls=TLS_BOTH if len(kinds) > 1 else first.tls)
+            if any(restriction.overrides(c) for restriction in self._restrictions for c in serving):
+                route = replace(route, maintenance=True)
+            tls_modes = {c.address.tls for c in group}
+            yield replace(route, tls=TLS_BOTH if len(tls_modes) > 1 else route.tls)
 
 
 def _find_restrictions(router: LabelFields) -> Iterator[Restriction]:
@@ -228,10 +230,10 @@ def _find_restrictions(router: LabelFields) -> Iterator[Restriction]:
         priority = _read_priority(router)
     except ValueError:
         priority = sys.maxsize
-    for place in find_possible_matches(router.get_str("rule")):
+    for match in find_possible_matches(router.get_str("rule")):
         # A path that no route can express is covered by restricting its whole host.
-        has_valid_path = _is_valid(WebRoute(host="localhost", path=place.path))
-        yield Restriction(place if has_valid_path else HostPath(place.host), priority, _read_entry_points(router))
+        has_valid_path = _is_valid(WebRoute(host="localhost", path=match.path))
+        yield Restriction(match if has_valid_path else HostPath(match.host), priority, _read_entry_points(router))
 
 
 def _read_priority(router: LabelFields) -> int:
@@ -248,25 +250,25 @@ def _has_tls_options(router: LabelFields) -> bool:
     return bool(options) and not options.startswith("default")
 
 
-def _is_valid(address: WebRoute) -> bool:
+def _is_valid(route: WebRoute) -> bool:
     try:
-        check_route(address)
+        check_route(route)
     except InvalidArgument:
         return False
     return True
 
 
-def _apply_middlewares(steps: Iterable[Middleware], address: WebRoute) -> WebRoute:
+def _apply_middlewares(steps: Iterable[Middleware], route: WebRoute) -> WebRoute:
     """Apply the middlewares to a route. Raises ValueError naming an unsupported one."""
     for step in steps:
-        if address.redirect:
+        if route.redirect:
             break  # redirected requests never reach later middlewares
         try:
-            address = apply_middleware(step.kind, step.fields, address)
+            route = apply_middleware(step.kind, step.fields, route)
         except (ValueError, InvalidArgument) as error:
             raise ValueError(f"{step.label}: {error}") from None
-    check_route(address)
-    return address
+    check_route(route)
+    return route
 
 
 def _tls_mode(router: LabelFields) -> str:
@@ -276,22 +278,22 @@ def _tls_mode(router: LabelFields) -> str:
         router.get_str(name), router.get_nested(name)
     if _has_tls_options(router):
         raise ValueError(f"tls.options {router.get_str('tls.options')} may ask clients for certificates")
-    if strange := next((name for name in names if not _PUBLIC_ENTRY_POINT.fullmatch(name)), ""):
-        raise ValueError(f"entry point {strange} may be for few people only: known are web, websecure, http and https")
+    if unknown := next((name for name in names if not _PUBLIC_ENTRY_POINT.fullmatch(name)), ""):
+        raise ValueError(f"entry point {unknown} may be for few people only: known are web, websecure, http and https")
     secure = [name for name in names if _TLS_ENTRY_POINT.search(name)]
     if router.is_enabled("tls") or secure == names:
         return TLS_HTTPS
     return TLS_BOTH if secure else TLS_OFF
 
 
-def _group_labels(labels: Mapping[str, str], begin: str) -> dict[str, dict[str, str]]:
-    """Group the labels that have the prefix `begin` by object name, keyed by the rest of the label."""
-    found: defaultdict[str, dict[str, str]] = defaultdict(dict)
+def _group_labels(labels: Mapping[str, str], prefix: str) -> dict[str, dict[str, str]]:
+    """Group the labels that start with the prefix by object name, keyed by the rest of the label."""
+    groups: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for label, value in sorted(labels.items()):
-        if label.lower().startswith(begin):
-            name, _, rest = label[len(begin) :].partition(".")
-            found[name.lower()][rest] = value
-    return dict(found)
+        if label.lower().startswith(prefix):
+            name, _, rest = label[len(prefix) :].partition(".")
+            groups[name.lower()][rest] = value
+    return dict(groups)
 
 
 def _has_kind(kind: str, label: str) -> bool:

@@ -54,96 +54,96 @@ _REDUNDANT_OPTIONS = (
 )
 
 
-def apply_middleware(kind: str, fields: LabelFields, address: WebRoute) -> WebRoute:
+def apply_middleware(kind: str, fields: LabelFields, route: WebRoute) -> WebRoute:
     """Return the route with a middleware applied. Raises ValueError if a route cannot express it."""
     if kind not in _HANDLERS:
         raise ValueError("x-shoal.web has `login` for that" if kind == "forwardauth" else "it is not understood")
-    return _HANDLERS[kind](fields, address)
+    return _HANDLERS[kind](fields, route)
 
 
-def _redirect_scheme(fields: LabelFields, address: WebRoute) -> WebRoute:
+def _redirect_scheme(fields: LabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("permanent"), fields.get_str("port")
     if fields.get_str("scheme").lower() != "https":
         raise ValueError("only redirects to https are understood")
-    return replace(address, tls=TLS_HTTPS)
+    return replace(route, tls=TLS_HTTPS)
 
 
-def _redirect_regex(fields: LabelFields, address: WebRoute) -> WebRoute:
+def _redirect_regex(fields: LabelFields, route: WebRoute) -> WebRoute:
     """Apply a redirect to the same path on another host, such as from www.example.com to example.com.
 
     Other redirects affect only single paths, so the route works without them. Raises InvalidArgument for an invalid regex.
     """
     fields.get_str("permanent")
-    scheme, path = "http" if address.tls == TLS_OFF else "https", f"{address.path}/a?b=c"
-    url = f"{scheme}://{address.host}{path}"
-    found = compile_regex(fields.get_str("regex")).search(url)
-    if found is None:
-        return address
-    groups = {str(number): text for number, text in enumerate((found[0], *found.groups()))} | found.groupdict()
-    new = re.sub(
+    scheme, path = "http" if route.tls == TLS_OFF else "https", f"{route.path}/a?b=c"
+    url = f"{scheme}://{route.host}{path}"
+    match = compile_regex(fields.get_str("regex")).search(url)
+    if match is None:
+        return route
+    groups = {str(number): text for number, text in enumerate((match[0], *match.groups()))} | match.groupdict()
+    replacement = re.sub(
         r"\$(?:\{(\w+)\}|(\w+))", lambda name: groups.get(name[1] or name[2]) or "", fields.get_str("replacement")
     )
-    to = url[: found.start()] + new + url[found.end() :]
-    if to.endswith(path) and to != url:
-        return replace(address, redirect=to.removesuffix(path))
+    target = url[: match.start()] + replacement + url[match.end() :]
+    if target.endswith(path) and target != url:
+        return replace(route, redirect=target.removesuffix(path))
     fields.mark_unsupported("replacement")
-    return address
+    return route
 
 
-def _strip_prefix(fields: LabelFields, address: WebRoute) -> WebRoute:
+def _strip_prefix(fields: LabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("forceslash")
     prefixes = [prefix.rstrip("/") for prefix in fields.get_list("prefixes")]
-    if not address.path or address.path not in prefixes:
-        raise ValueError(f"{', '.join(prefixes)} is not the path of {address.host_path}")
-    return replace(address, strip=True)
+    if not route.path or route.path not in prefixes:
+        raise ValueError(f"{', '.join(prefixes)} is not the path of {route.host_path}")
+    return replace(route, strip=True)
 
 
-def _basic_auth(fields: LabelFields, address: WebRoute) -> WebRoute:
+def _basic_auth(fields: LabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("realm")
     if fields.get_str("usersfile") or not (users := fields.get_list("users")):
         raise ValueError("its users have to be in basicauth.users")
-    return replace(address, users=[*address.users, *users])
+    return replace(route, users=[*route.users, *users])
 
 
-def _headers(fields: LabelFields, address: WebRoute) -> WebRoute:
+def _headers(fields: LabelFields, route: WebRoute) -> WebRoute:
     for name in _REDUNDANT_OPTIONS:
         fields.get_str(name), fields.get_nested(name)
-    answers = {header: value for name, (header, value) in _BOOLEAN_HEADERS.items() if fields.is_enabled(name)}
-    answers |= {header: value for name, header in _STRING_HEADERS.items() if (value := fields.get_str(name))}
+    added = {header: value for name, (header, value) in _BOOLEAN_HEADERS.items() if fields.is_enabled(name)}
+    added |= {header: value for name, header in _STRING_HEADERS.items() if (value := fields.get_str(name))}
     subdomains, preload = fields.is_enabled("stsincludesubdomains"), fields.is_enabled("stspreload")
     if seconds := fields.get_int("stsseconds"):
-        more = f"{'; includeSubDomains' if subdomains else ''}{'; preload' if preload else ''}"
-        answers["Strict-Transport-Security"] = f"max-age={seconds}{more}"
+        directives = f"{'; includeSubDomains' if subdomains else ''}{'; preload' if preload else ''}"
+        added["Strict-Transport-Security"] = f"max-age={seconds}{directives}"
     return replace(
-        address,
-        headers=address.headers | answers | fields.get_nested("customresponseheaders"),
-        request_headers=address.request_headers | fields.get_nested("customrequestheaders"),
+        route,
+        headers=route.headers | added | fields.get_nested("customresponseheaders"),
+        request_headers=route.request_headers | fields.get_nested("customrequestheaders"),
     )
 
 
-def _compress(fields: LabelFields, address: WebRoute) -> WebRoute:
-    return replace(address, compress=True)
+def _compress(fields: LabelFields, route: WebRoute) -> WebRoute:
+    return replace(route, compress=True)
 
 
-def _ip_allowlist(fields: LabelFields, address: WebRoute) -> WebRoute:
+def _ip_allowlist(fields: LabelFields, route: WebRoute) -> WebRoute:
     networks = fields.get_list("sourcerange")
-    if address.allow or not networks:
+    if route.allow or not networks:
         raise ValueError("one list of networks is needed")
-    return replace(address, allow=[str(ip_network(network, strict=False)) for network in networks])
+    return replace(route, allow=[str(ip_network(network, strict=False)) for network in networks])
 
 
-def _rate_limit(fields: LabelFields, address: WebRoute) -> WebRoute:
+def _rate_limit(fields: LabelFields, route: WebRoute) -> WebRoute:
     """Convert `average` per period plus `burst` to a rate that admits everything Traefik would."""
     average, burst, period = fields.get_int("average"), fields.get_int("burst", 1), fields.get_str("period") or "1s"
     seconds = parse_duration(f"{period}s" if period.isdecimal() else period) / _SECOND
     if not average or not seconds:
-        return address
+        return route
     unit = next((unit for unit, length in _WINDOWS.items() if length >= seconds), "h")
-    return replace(address, rate=f"{int(average * _WINDOWS[unit] / seconds) + burst}/{unit}")
+    return replace(route, rate=f"{int(average * _WINDOWS[unit] / seconds) + burst}/{unit}")
 
 
-def _buffering(fields: LabelFields, address: WebRoute) -> WebRoute:
-    return replace(address, max_body=fields.get_int("maxrequestbodybytes"))
+def _buffering(fields: LabelFields, route: WebRoute) -> WebRoute:
+    return replace(route, max_body=fields.get_int("maxrequestbodybytes"))
 
 
 _HANDLERS: dict[str, Callable[[LabelFields, WebRoute], WebRoute]] = {

@@ -38,8 +38,8 @@ def parse_rule(rule: str) -> list[HostPath]:
 
     Raises ValueError if any part is unsupported, because dropping that part could admit requests that the rule excludes.
     """
-    ways = _RuleParser(rule).parse()
-    return list(dict.fromkeys(place for way in ways for place in _resolve_conjunction(way)))
+    alternatives = _RuleParser(rule).parse()
+    return list(dict.fromkeys(match for matchers in alternatives for match in _resolve_conjunction(matchers)))
 
 
 def find_possible_matches(rule: str) -> list[HostPath]:
@@ -51,12 +51,12 @@ def find_possible_matches(rule: str) -> list[HostPath]:
         alternatives = _RuleParser(rule, ignore_negations=True).parse()
     except (ValueError, RecursionError):
         return [HostPath("")]
-    found: list[HostPath] = []
+    matches: list[HostPath] = []
     for alternative in alternatives:
         matchers = tuple(filter(_is_supported, alternative))
         has_host = any(matcher.name.lower() == "host" for matcher in matchers)
-        found += _resolve_conjunction(matchers if has_host else (*matchers, Matcher("host", "")))
-    return found
+        matches += _resolve_conjunction(matchers if has_host else (*matchers, Matcher("host", "")))
+    return matches
 
 
 class _RuleParser:
@@ -65,34 +65,34 @@ class _RuleParser:
         self._ignore_negations = ignore_negations
 
     def parse(self) -> list[Conjunction]:
-        found = self._parse_or()
+        alternatives = self._parse_or()
         if self._tokens:
             raise ValueError(f"{self._tokens[0]!r} is not expected there")
-        return found
+        return alternatives
 
     def _parse_or(self) -> list[Conjunction]:
-        found = self._parse_and()
+        alternatives = self._parse_and()
         while self._accept("||"):
-            found = [*found, *self._parse_and()]
-        return found
+            alternatives = [*alternatives, *self._parse_and()]
+        return alternatives
 
     def _parse_and(self) -> list[Conjunction]:
-        found = self._parse_term()
+        left = self._parse_term()
         while self._accept("&&"):
-            more = self._parse_term()
-            if len(found) * len(more) > _MAX_COMBINATIONS:
+            right = self._parse_term()
+            if len(left) * len(right) > _MAX_COMBINATIONS:
                 raise ValueError(f"it has more than {_MAX_COMBINATIONS} combinations")
-            found = [(*one, *other) for one in found for other in more]
-        return found
+            left = [(*a, *b) for a in left for b in right]
+        return left
 
     def _parse_term(self) -> list[Conjunction]:
         if self._ignore_negations and self._accept("!"):
             self._parse_term()
             return [()]
         if self._accept("("):
-            found = self._parse_or()
+            alternatives = self._parse_or()
             self._expect(")")
-            return found
+            return alternatives
         name = self._next()
         if not name.isalnum():
             raise ValueError(f"{name!r} is not understood")
@@ -108,37 +108,37 @@ class _RuleParser:
             raise ValueError("it ends too early")
         return self._tokens.pop(0)
 
-    def _accept(self, word: str) -> bool:
-        found = self._tokens[:1] == [word]
-        if found:
+    def _accept(self, token: str) -> bool:
+        matched = self._tokens[:1] == [token]
+        if matched:
             self._tokens.pop(0)
-        return found
+        return matched
 
-    def _expect(self, word: str) -> None:
-        if not self._accept(word):
-            raise ValueError(f"{word!r} is missing")
+    def _expect(self, token: str) -> None:
+        if not self._accept(token):
+            raise ValueError(f"{token!r} is missing")
 
 
 def _tokenize(rule: str) -> Iterator[str]:
-    at, rule = 0, rule.strip()
-    while at < len(rule):
-        found = _TOKENS.match(rule, at)
-        if found is None:
-            raise ValueError(f"{rule[at:]!r} is not understood")
-        yield found[1]
-        at = found.end()
+    offset, rule = 0, rule.strip()
+    while offset < len(rule):
+        match = _TOKENS.match(rule, offset)
+        if match is None:
+            raise ValueError(f"{rule[offset:]!r} is not understood")
+        yield match[1]
+        offset = match.end()
 
 
-def _resolve_conjunction(way: Conjunction) -> Iterator[HostPath]:
+def _resolve_conjunction(matchers: Conjunction) -> Iterator[HostPath]:
     """Yield the host and path that satisfy all matchers, or nothing if they contradict each other."""
-    for matcher in way:
+    for matcher in matchers:
         if not _is_supported(matcher):
             raise ValueError(f"{matcher} is not understood")
-    hosts = {matcher.value.lower() for matcher in way if matcher.name.lower() == "host"}
+    hosts = {matcher.value.lower() for matcher in matchers if matcher.name.lower() == "host"}
     if not hosts:
         raise ValueError("it names no host")
-    prefixes = [_strip_trailing_slash(matcher.value) for matcher in way if matcher.name.lower() == "pathprefix"]
-    paths = {_strip_trailing_slash(matcher.value) for matcher in way if matcher.name.lower() == "path"}
+    prefixes = [_strip_trailing_slash(matcher.value) for matcher in matchers if matcher.name.lower() == "pathprefix"]
+    paths = {_strip_trailing_slash(matcher.value) for matcher in matchers if matcher.name.lower() == "path"}
     longest = max((*prefixes, *paths), key=len, default="")
     if len(hosts) == 1 and len(paths) < 2 and all(f"{longest}/".startswith(f"{path}/") for path in (*prefixes, *paths)):
         yield HostPath(hosts.pop(), longest, bool(paths))

@@ -42,16 +42,16 @@ _LEGACY_COOKIES = re.compile(r"shoal_token|shoal_dashboard_\d+")
 
 def load_static_files() -> Mapping[str, bytes]:
     """Return the files by relative path. Raises Unavailable if the dashboard has not been built."""
-    folder = DIST_DIR
-    if not (folder / _INDEX_FILE).is_file():
+    root = DIST_DIR
+    if not (root / _INDEX_FILE).is_file():
         raise Unavailable(NOT_BUILT_MESSAGE)
-    return dict(_read(folder))
+    return dict(_read(root))
 
 
-def _read(folder: Path) -> Iterator[tuple[str, bytes]]:
-    for place, _, names in os.walk(folder):
-        for path in (Path(place, name) for name in names):
-            yield path.relative_to(folder).as_posix(), path.read_bytes()
+def _read(root: Path) -> Iterator[tuple[str, bytes]]:
+    for directory, _, names in os.walk(root):
+        for path in (Path(directory, name) for name in names):
+            yield path.relative_to(root).as_posix(), path.read_bytes()
 
 
 async def add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
@@ -69,8 +69,8 @@ def static_file_response(files: Mapping[str, bytes], name: str) -> web.Response:
     name = name or _INDEX_FILE
     if name not in files:
         raise NotFound(f"the dashboard has no file {name}")
-    kind = mimetypes.guess_type(name)[0] or "application/octet-stream"
-    response = web.Response(body=files[name], content_type=kind)
+    content_type = mimetypes.guess_type(name)[0] or "application/octet-stream"
+    response = web.Response(body=files[name], content_type=content_type)
     response.headers["Cache-Control"] = (
         "max-age=31536000, immutable" if name.startswith("assets/") else "no-cache"  # asset names contain a digest
     )

@@ -20,23 +20,23 @@ def display_hostname(name: str) -> str:
 def _decode_label(label: str) -> str:
     if not label.startswith(_PUNYCODE_PREFIX):
         return label
-    coded = label.removeprefix(_PUNYCODE_PREFIX).encode()
+    encoded = label.removeprefix(_PUNYCODE_PREFIX).encode()
     try:
-        text = coded.decode("punycode")
+        text = encoded.decode("punycode")
     except UnicodeError:
         return label
-    is_right = text.encode("punycode") == coded and unicodedata.normalize("NFKC", text).lower() == text
-    return text if is_right and _is_unambiguous(text) else label
+    is_canonical = text.encode("punycode") == encoded and unicodedata.normalize("NFKC", text).lower() == text
+    return text if is_canonical and _is_unambiguous(text) else label
 
 
 def _is_unambiguous(text: str) -> bool:
     """Return whether the label cannot be confused with another name."""
-    own = [char for char in text if char != "-" and not (char.isascii() and char.isdigit())]
-    if not all(unicodedata.category(char) in ("Ll", "Lo", "Lm", "Mn", "Mc") for char in own):
+    letters = [char for char in text if char != "-" and not (char.isascii() and char.isdigit())]
+    if not all(unicodedata.category(char) in ("Ll", "Lo", "Lm", "Mn", "Mc") for char in letters):
         return False
-    scripts = {unicodedata.name(char, "").split(" ")[0] for char in own if not unicodedata.combining(char)}
+    scripts = {unicodedata.name(char, "").split(" ")[0] for char in letters if not unicodedata.combining(char)}
     if scripts == {"LATIN"}:
-        return all(char in _EXTRA_LATIN_LETTERS or unicodedata.normalize("NFD", char)[0].isascii() for char in own)
+        return all(char in _EXTRA_LATIN_LETTERS or unicodedata.normalize("NFD", char)[0].isascii() for char in letters)
     return (
-        len(scripts) == 1 or any(scripts <= known for known in _COMPATIBLE_SCRIPTS)
-    ) and not _LATIN_LOOKALIKES.issuperset(own)
+        len(scripts) == 1 or any(scripts <= group for group in _COMPATIBLE_SCRIPTS)
+    ) and not _LATIN_LOOKALIKES.issuperset(letters)

@@ -36,14 +36,14 @@ def all_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
 
 def explicit_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
     """Return the explicitly configured routes. Invalid labels yield none here; they are rejected when they are first set."""
-    found = tuple(spec.web)
+    routes = tuple(spec.web)
     if WEB_LABEL in spec.labels:
         with suppress(ValueError):
-            found = (*found, *label_routes(spec))
+            routes = (*routes, *label_routes(spec))
     if spec.traefik:
-        there = {address.host_path for address in found}
-        found = (*found, *(address for address in traefik_routes(spec).addresses if address.host_path not in there))
-    return tuple(normalize_routes(found))
+        defined = {route.host_path for route in routes}
+        routes = (*routes, *(route for route in traefik_routes(spec).addresses if route.host_path not in defined))
+    return tuple(normalize_routes(routes))
 
 
 def normalize_routes(routes: Iterable[WebRoute]) -> Iterator[WebRoute]:
@@ -69,10 +69,10 @@ def traefik_routes(spec: ServiceSpec) -> TraefikRoutes:
 
     container = spec.task_template.container_spec
     labels = {**(container.labels if container else {}), **spec.labels}
-    found = translate_labels(frozenset((name, text) for name, text in labels.items() if is_traefik_label(name)))
-    if found.addresses and spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr":
+    routes = translate_labels(frozenset((name, text) for name, text in labels.items() if is_traefik_label(name)))
+    if routes.addresses and spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr":
         return TraefikRoutes(notes=("with endpoint mode dnsrr no node leads to the service: it has no web address",))
-    return found
+    return routes
 
 
 def is_traefik_label(label: str) -> bool:
@@ -98,22 +98,22 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
 
 def route_file_ids(spec: ServiceSpec) -> Iterator[str]:
     """Yield the IDs of the secrets and configs that a stored service's routes reference."""
-    for address in spec.web:
-        yield from filter(None, (address.certificate, address.accounts, *address.errors.values()))
+    for route in spec.web:
+        yield from filter(None, (route.certificate, route.accounts, *route.errors.values()))
 
 
 def is_private_hostname(host: str) -> bool:
     return host.rpartition(".")[2] in PRIVATE_TLDS
 
 
-def needs_acme_certificate(address: WebRoute) -> bool:
+def needs_acme_certificate(route: WebRoute) -> bool:
     """Return whether the route needs a certificate from the cluster's ACME CA."""
-    return address.tls in ("", "both") and not address.certificate and not is_private_hostname(address.host)
+    return route.tls in ("", "both") and not route.certificate and not is_private_hostname(route.host)
 
 
-def acme_hostnames(found: Iterable[WebRoute]) -> list[str]:
+def acme_hostnames(routes: Iterable[WebRoute]) -> list[str]:
     """Return the hostnames that need ACME certificates, and for which nodes may receive challenges."""
-    hosts = (host for address in found if needs_acme_certificate(address) for host in (address.host, *address.also))
+    hosts = (host for route in routes if needs_acme_certificate(route) for host in (route.host, *route.also))
     return sorted({host for host in hosts if not is_private_hostname(host)})
 
 

@@ -14,7 +14,10 @@ from examples.lab.disks import DiskBackend, ImageFileDisks, TmpfsDisks
 from examples.lab.layout import Folder, HostAddress, LabError
 from examples.lab.processes import Process, run, wait_for_condition
 
-_INIT_SCRIPT = 'trap "echo failed" EXIT; mount --make-rprivate / && read -r pid _ </proc/self/stat && echo "ready $pid" && exec catatonit -P'
+_INIT_SCRIPT = (
+    'trap "echo failed" EXIT; mount --make-rprivate / && read -r pid _ '
+    '</proc/self/stat && echo "ready $pid" && exec catatonit -P'
+)
 
 
 def spawn_detached(command: list[str], output: Path) -> Process:

@@ -36,48 +36,50 @@ class AttachmentsApi(Endpoints):
 
     async def look_up_network(self, request: web.Request) -> web.Response:
         """Look up a network for a worker that does not know it yet."""
-        wish = await http.read_json(request, NetworkLookupRequest)
-        network = find_object(self._context.view, Network, wish.network)
+        body = await http.read_json(request, NetworkLookupRequest)
+        network = find_object(self._context.view, Network, body.network)
         if network is None:
             await self._context.store.barrier()
-            network = require_object(self._context.view, Network, wish.network)
+            network = require_object(self._context.view, Network, body.network)
         return http.json_response(NetworkLookupResponse(name=network.spec.name, attachable=network.spec.attachable))
 
     async def attach(self, request: web.Request) -> web.Response:
-        wish = await http.read_json(request, AttachRequest)
-        check_node_identity(request, wish.node_id)
+        body = await http.read_json(request, AttachRequest)
+        check_node_identity(request, body.node_id)
 
         def build(view: View) -> tuple[Sequence[Change], AttachResponse]:
-            node = require_object(view, Node, wish.node_id)
-            network = _find_attachable_network(view, wish.network)
-            others = [guest for guest in node.guests if not _is_attachment(guest, wish.container_id, network.id)]
+            node = require_object(view, Node, body.node_id)
+            network = _find_attachable_network(view, body.network)
+            others = [
+                attached for attached in node.guests if not _is_attachment(attached, body.container_id, network.id)
+            ]
             # The container may still hold an address if its worker crashed before detaching it. Treat that address as free.
-            free = AddressAllocator(view, network, but=wish.container_id)
-            guest = AttachedContainer(
-                container_id=wish.container_id,
+            allocator = AddressAllocator(view, network, but=body.container_id)
+            attached = AttachedContainer(
+                container_id=body.container_id,
                 network_id=network.id,
-                addresses=free.allocate_requested(wish.addresses),
-                names=wish.names,
+                addresses=allocator.allocate_requested(body.addresses),
+                names=body.names,
             )
-            return [Put(replace(node, guests=[*others, guest]))], AttachResponse(network=network, guest=guest)
+            return [Put(replace(node, guests=[*others, attached]))], AttachResponse(network=network, guest=attached)
 
         return http.json_response(await self._context.transact(build))
 
     async def detach(self, request: web.Request) -> web.Response:
         """Release a container's addresses. This is idempotent."""
-        gone = await http.read_json(request, DetachRequest)
-        check_node_identity(request, gone.node_id)
+        body = await http.read_json(request, DetachRequest)
+        check_node_identity(request, body.node_id)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            node = require_object(view, Node, gone.node_id)
-            left = [guest for guest in node.guests if not _is_attachment(guest, gone.container_id, gone.network_id)]
-            return [Put(replace(node, guests=left))] if left != node.guests else [], None
+            node = require_object(view, Node, body.node_id)
+            remaining = [c for c in node.guests if not _is_attachment(c, body.container_id, body.network_id)]
+            return [Put(replace(node, guests=remaining))] if remaining != node.guests else [], None
 
         return await self._commit_and_respond(build)
 
 
-def _is_attachment(guest: AttachedContainer, container_id: str, network_id: str) -> bool:
-    return (guest.container_id, guest.network_id) == (container_id, network_id)
+def _is_attachment(attached: AttachedContainer, container_id: str, network_id: str) -> bool:
+    return (attached.container_id, attached.network_id) == (container_id, network_id)
 
 
 def _find_attachable_network(view: View, reference: str) -> Network:

@@ -43,7 +43,7 @@ class AuditApi(Endpoints):
     ) -> AsyncGenerator[bytes, None]:
         store = self._context.store
         events = store.watch()
-        last = store.view().revision
+        revision = store.view().revision
         past = store.audit_entries() if since is not None or _has_passed(until) else ()
         async for line in self._encode_records(past, filters, since or 0, until):
             yield line
@@ -53,28 +53,28 @@ class AuditApi(Endpoints):
                     await anext(events)
             except TimeoutError:
                 return
-            if news := store.audit_entries(last):
-                last = news[-1].revision
-                async for line in self._encode_records(news, filters, 0, until):
+            if entries := store.audit_entries(revision):
+                revision = entries[-1].revision
+                async for line in self._encode_records(entries, filters, 0, until):
                     yield line
 
     async def _encode_records(
         self, records: Sequence[AuditEntry], filters: Filters, since: int, until: int | None
     ) -> AsyncGenerator[bytes, None]:
-        for first in range(0, len(records), _BATCH_SIZE):
-            view, piece = self._context.view, records[first : first + _BATCH_SIZE]
-            found = [
-                format_audit_entry(view, kept)
-                for kept in piece
-                if since <= _timestamp_ns(kept) and (until is None or _timestamp_ns(kept) <= until)
+        for start in range(0, len(records), _BATCH_SIZE):
+            view, batch = self._context.view, records[start : start + _BATCH_SIZE]
+            formatted = [
+                format_audit_entry(view, entry)
+                for entry in batch
+                if since <= _timestamp_ns(entry) and (until is None or _timestamp_ns(entry) <= until)
             ]
-            if lines := [msgspec.json.encode(one) + b"\n" for one in found if matches_filters(one, filters)]:
+            if lines := [msgspec.json.encode(item) + b"\n" for item in formatted if matches_filters(item, filters)]:
                 yield b"".join(lines)
             await asyncio.sleep(0)
 
 
-def _timestamp_ns(kept: AuditEntry) -> int:
-    return int(kept.at.timestamp() * 1_000_000) * 1000
+def _timestamp_ns(entry: AuditEntry) -> int:
+    return int(entry.at.timestamp() * 1_000_000) * 1000
 
 
 def _has_passed(until: int | None) -> bool:
@@ -84,10 +84,10 @@ def _has_passed(until: int | None) -> bool:
 def matches_filters(record: dict[str, Any], filters: Filters) -> bool:
     """Return whether the record matches the user filter and one of its objects matches all the other filters."""
     return filters.matches_exact("user", record["User"]) and any(
-        filters.matches_exact("type", one["Kind"])
-        and filters.matches_exact("event", one["Action"])
+        filters.matches_exact("type", obj["Kind"])
+        and filters.matches_exact("event", obj["Action"])
         and (
-            "name" not in filters or one["Name"] in filters.values("name") or filters.matches_prefix("name", one["ID"])
+            "name" not in filters or obj["Name"] in filters.values("name") or filters.matches_prefix("name", obj["ID"])
         )
-        for one in record["Objects"]
+        for obj in record["Objects"]
     )

@@ -55,7 +55,7 @@ class BackupTargetsApi(Endpoints):
 
     async def create(self, request: web.Request) -> web.Response:
         target = resolve_target_nodes(self._context.view, await http.read_json(request, Target))
-        made = seal_backup_target(self._context.vault, target)
+        stored = seal_backup_target(self._context.vault, target)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             if find_backup_target(view, target.name):
@@ -65,7 +65,7 @@ class BackupTargetsApi(Endpoints):
             if view.count(BackupTarget) >= MAX_BACKUP_TARGETS:
                 raise Conflict(f"there are {MAX_BACKUP_TARGETS} targets already, and no more are possible: remove one")
             check_managers_support(view, FIELD, "targets of backups")
-            return [Put(made)], None
+            return [Put(stored)], None
 
         return await self._commit_and_respond(build, 201)
 
@@ -75,7 +75,7 @@ class BackupTargetsApi(Endpoints):
         def build(view: View) -> tuple[Sequence[Change], None]:
             if (target := find_backup_target(view, name)) is None:
                 raise NotFound(f"no target is named {name!r}: `shoal volume target ls` shows all", ("target", name))
-            if volumes := [home.spec.name for home in volumes_using_target(view, name)]:
+            if volumes := [placement.spec.name for placement in volumes_using_target(view, name)]:
                 raise Conflict(
                     f"volumes are saved to target {name} by a plan ({', '.join(volumes[:5])}): change that first"
                 )
@@ -85,15 +85,15 @@ class BackupTargetsApi(Endpoints):
 
     async def locate(self, request: web.Request) -> web.Response:
         """Return the node and the target to use for a backup operation. Raises NotFound, Conflict."""
-        work, view = await http.read_json(request, BackupSiteRequest), self._context.view
-        home = find_placement(view, work.volume) if work.volume else None
-        plan = home.spec.backup if home else None
-        target = find_backup_target(view, work.target or (plan.to if plan else ""))
+        body, view = await http.read_json(request, BackupSiteRequest), self._context.view
+        placement = find_placement(view, body.volume) if body.volume else None
+        plan = placement.spec.backup if placement else None
+        target = find_backup_target(view, body.target or (plan.to if plan else ""))
         node = (
-            require_object(view, Node, work.node) if work.node else find_volume_node(view, work, self._context.node_id)
+            require_object(view, Node, body.node) if body.node else find_volume_node(view, body, self._context.node_id)
         )
-        if work.restored:
-            check_restore_destination(view, work.restored, node.id if node else self._context.node_id)
+        if body.restored:
+            check_restore_destination(view, body.restored, node.id if node else self._context.node_id)
         return http.json_response(
             BackupSite(
                 place=NodeLocation(**node_location_fields(self._context, node)) if node else None,
@@ -103,49 +103,48 @@ class BackupTargetsApi(Endpoints):
 
     async def record_restore(self, request: web.Request) -> web.Response:
         """Make the node that restored a volume its primary. The old primary's data is set aside when that node returns."""
-        made = await http.read_json(request, RestoredVolume)
+        body = await http.read_json(request, RestoredVolume)
         return await self._commit_and_respond(
-            lambda view: (promote_restored_volume(view, made.volume, made.node_id), None)
+            lambda view: (promote_restored_volume(view, body.volume, body.node_id), None)
         )
 
 
 def promote_restored_volume(view: View, name: str, node_id: str) -> Sequence[Change]:
     """Return the changes that make `node_id` the primary of a restored volume. Raises Conflict."""
     check_restore_destination(view, name, node_id)
-    home = find_placement(view, name)
-    if home is None or home.node_id == node_id:
+    placement = find_placement(view, name)
+    if placement is None or placement.node_id == node_id:
         return []
-    states = {home.node_id: VolumeState(number=home.number), **home.states}
-    return [Put(promote_replica(replace(home, states=states), node_id))]
+    states = {placement.node_id: VolumeState(number=placement.number), **placement.states}
+    return [Put(promote_replica(replace(placement, states=states), node_id))]
 
 
 def check_restore_destination(view: View, name: str, node_id: str) -> None:
     """Raise Conflict if the volume's primary is another node that is ready, or if the destination node is not ready."""
-    home, node = find_placement(view, name), view.get(Node, node_id)
-    if home and home.node_id != node_id and is_node_ready(view, home.node_id):
-        where = describe_nodes(view, (home.node_id,))
+    placement, node = find_placement(view, name), view.get(Node, node_id)
+    if placement and placement.node_id != node_id and is_node_ready(view, placement.node_id):
+        primary = describe_nodes(view, (placement.node_id,))
         raise Conflict(
-            f"volume {name} is at home on {where}: restore it there, or choose another name by --to", ("volume", name)
+            f"volume {name} is at home on {primary}: restore it there, or choose another name by --to", ("volume", name)
         )
     if node and node.status.state != "ready":
         raise Conflict(f"node {node_name(node)} is {node.status.state}: choose another one by --on", ("node", node_id))
 
 
-def find_volume_node(view: View, work: BackupSiteRequest, own: str) -> Node | None:
+def find_volume_node(view: View, request: BackupSiteRequest, local_id: str) -> Node | None:
     """Return the volume's primary, or else a node that has the volume.
-
-    Return None, meaning the local node `own`, if that node or no node has it. Raises Conflict if `work.strict` is set and several
+    Return None, meaning the local node, if that node or no node has it. Raises Conflict if the request is `strict` and several
     nodes qualify.
     """
-    home = find_placement(view, work.volume) if work.volume else None
-    if home is not None and (node := view.get(Node, home.node_id)):
+    placement = find_placement(view, request.volume) if request.volume else None
+    if placement is not None and (node := view.get(Node, placement.node_id)):
         return node
-    found = view.find(Node, "volume", work.volume) if work.volume else ()
-    if not found or any(node.id == own for node in found):
+    nodes = view.find(Node, "volume", request.volume) if request.volume else ()
+    if not nodes or any(node.id == local_id for node in nodes):
         return None
-    if len(found) > 1 and work.strict:
-        names = ", ".join(sorted(map(node_name, found)))
+    if len(nodes) > 1 and request.strict:
+        names = ", ".join(sorted(map(node_name, nodes)))
         raise Conflict(
-            f"several nodes have a volume {work.volume}: choose one by --on: {names}", ("volume", work.volume)
+            f"several nodes have a volume {request.volume}: choose one by --on: {names}", ("volume", request.volume)
         )
-    return found[0]
+    return nodes[0]

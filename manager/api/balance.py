@@ -42,23 +42,23 @@ class RebalanceApi(Endpoints):
         """Return the rebalancing state. With `plan`, include the next moves, which requires a scan of all tasks."""
         view = self._context.view
         cluster = next(iter(view.all(Cluster)))
-        found: serializers.Json = {"Always": cluster.rebalances, "UnderWay": cluster.rebalancing is not None}
+        response: serializers.Json = {"Always": cluster.rebalances, "UnderWay": cluster.rebalancing is not None}
         if http.query_bool(request, "plan"):
-            found["Moves"] = [
+            response["Moves"] = [
                 _move_json(view, move) for move in plan_moves(view, NodeLoadCache().node_loads(view), MAX_LISTED_MOVES)
             ]
-        return http.json_response(found)
+        return http.json_response(response)
 
     async def configure(self, request: web.Request) -> web.Response:
-        wish = await http.read_json(request, RebalanceRequest)
+        body = await http.read_json(request, RebalanceRequest)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             cluster = next(iter(view.all(Cluster)))
-            always = cluster.rebalances if wish.always is None else wish.always
-            if wish.now or always:
+            always = cluster.rebalances if body.always is None else body.always
+            if body.now or always:
                 check_managers_support(view, REBALANCING, "rebalancing")
-            began = view.now if wish.now else cluster.rebalancing
-            changed = replace(cluster, rebalances=always, rebalancing=began)
+            started_at = view.now if body.now else cluster.rebalancing
+            changed = replace(cluster, rebalances=always, rebalancing=started_at)
             return [Put(changed)] if changed != cluster else [], None
 
         return await self._commit_and_respond(build)

@@ -63,64 +63,64 @@ class NodeCertificateApi(Endpoints):
         return web.Response(text=cluster.tls_info.trust_root, content_type="application/x-pem-file")
 
     async def join(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, JoinRequest)
+        body = await http.read_json(request, JoinRequest)
         cluster = await self._latest_cluster()
-        granted = role_for_token(given.token, build_join_tokens(cluster, self._context.vault))
-        if granted is None:
+        role = role_for_token(body.token, build_join_tokens(cluster, self._context.vault))
+        if role is None:
             raise Forbidden("A valid join token is necessary to join this cluster: `swarm join-token` shows it")
-        if given.availability not in ("active", "pause", "drain"):
-            raise InvalidArgument(f"invalid Availability: {given.availability!r}: use active, pause or drain")
-        if granted == "manager":
-            check_new_manager(self._context.store.view(), f"node {given.hostname}", given.knows)
-        spec = NodeSpec(role=granted, availability=given.availability)
-        described = NodeDescription(hostname=given.hostname)
-        node = Node(id=object_id(), spec=spec, description=described, manages=granted == "manager")
-        answer = await self._issue_certificate(cluster, node, given.csr)
+        if body.availability not in ("active", "pause", "drain"):
+            raise InvalidArgument(f"invalid Availability: {body.availability!r}: use active, pause or drain")
+        if role == "manager":
+            check_new_manager(self._context.store.view(), f"node {body.hostname}", body.knows)
+        spec = NodeSpec(role=role, availability=body.availability)
+        description = NodeDescription(hostname=body.hostname)
+        node = Node(id=object_id(), spec=spec, description=description, manages=role == "manager")
+        response = await self._issue_certificate(cluster, node, body.csr)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            if role_for_token(given.token, build_join_tokens(_cluster_with_ca(view), self._context.vault)) != granted:
+            if role_for_token(body.token, build_join_tokens(_cluster_with_ca(view), self._context.vault)) != role:
                 raise Forbidden("the join token was replaced by a new one: `swarm join-token` shows it")
-            return [Put(replace(node, certified_until=_certificate_expiry(answer)))], None
+            return [Put(replace(node, certified_until=_certificate_expiry(response)))], None
 
         audit.set_audit_action("join by a token")
         caller.set_caller(Caller(role="", address=request.remote or ""))
         await self._context.transact(build)
-        return http.json_response(answer)
+        return http.json_response(response)
 
     async def renew(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, RenewRequest)
+        body = await http.read_json(request, RenewRequest)
         peer = request.get(PEER_KEY)
         if peer is None and request.secure:
             raise Forbidden("a certificate is needed here")
         node_id = self._context.node_id if peer is None else peer.node_id
-        return await self._renew_certificate(_cluster_with_ca(self._context.view), self._get_node(node_id), given.csr)
+        return await self._renew_certificate(_cluster_with_ca(self._context.view), self._get_node(node_id), body.csr)
 
     async def renew_expired(self, request: web.Request) -> web.Response:
         """Renew a certificate that expired while its node was offline. The node authenticates with that certificate's key."""
         from manager.auth.ca.certificates import certificate_identity, check_chain, matches_csr
 
-        given = await http.read_json(request, RenewRequest)
+        body = await http.read_json(request, RenewRequest)
         cluster = await self._latest_cluster()
-        peer = certificate_identity(given.expired)
+        peer = certificate_identity(body.expired)
         if peer.role == LOCKED_ROLE:
             raise Forbidden(f"node {peer.node_id} is locked: unlock it")
         if peer.role not in ("manager", "worker"):
             raise Forbidden(f"the certificate of {peer.node_id} is no node's: it was for the Engine API")
-        check_chain(given.expired, cluster.tls_info.trust_root)
-        if not matches_csr(given.expired, given.csr):
+        check_chain(body.expired, cluster.tls_info.trust_root)
+        if not matches_csr(body.expired, body.csr):
             raise Forbidden("the request is not signed by the key of the certificate that it shows")
-        _check_grace_period(Certificate.from_pem(given.expired).not_after)
+        _check_grace_period(Certificate.from_pem(body.expired).not_after)
         if peer.cluster_id != cluster.id:
             raise Forbidden(f"node {peer.node_id} is of another cluster")
-        return await self._renew_certificate(cluster, self._get_node(peer.node_id), given.csr)
+        return await self._renew_certificate(cluster, self._get_node(peer.node_id), body.csr)
 
     async def issue_locked_certificate(self, request: web.Request) -> web.Response:
         """Issue the certificate that the local node uses while its manager is locked. Other nodes are refused."""
-        given = await http.read_json(request, RenewRequest)
+        body = await http.read_json(request, RenewRequest)
         if request.secure:
             raise Forbidden("only a manager's own node gets a stand-in certificate from it")
         return await self._renew_certificate(
-            _cluster_with_ca(self._context.view), self._get_node(self._context.node_id), given.csr, LOCKED_ROLE
+            _cluster_with_ca(self._context.view), self._get_node(self._context.node_id), body.csr, LOCKED_ROLE
         )
 
     async def _latest_cluster(self) -> Cluster:
@@ -134,15 +134,17 @@ class NodeCertificateApi(Endpoints):
             raise _node_removed_error(id)
         return node
 
-    async def _renew_certificate(self, cluster: Cluster, node: Node, csr: str, wanted: str = "") -> web.Response:
+    async def _renew_certificate(self, cluster: Cluster, node: Node, csr: str, role: str = "") -> web.Response:
         """Issue a new certificate, even without quorum: managers may need new certificates to reach each other again."""
-        answer = await self._issue_certificate(cluster, node, csr, wanted)
+        response = await self._issue_certificate(cluster, node, csr, role)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            known = view.get(Node, node.id)
-            if known is None:
+            current = view.get(Node, node.id)
+            if current is None:
                 raise _node_removed_error(node.id)
-            return [Put(replace(known, certified_until=max(known.certified_until, _certificate_expiry(answer))))], None
+            return [
+                Put(replace(current, certified_until=max(current.certified_until, _certificate_expiry(response))))
+            ], None
 
         try:
             async with asyncio.timeout(RENEWAL_COMMIT_TIMEOUT):
@@ -151,10 +153,10 @@ class NodeCertificateApi(Endpoints):
             log.warning(
                 "the end of a node's new certificate could not be recorded: the managers have no quorum", node=node.id
             )
-        return http.json_response(answer)
+        return http.json_response(response)
 
-    async def _issue_certificate(self, cluster: Cluster, node: Node, csr: str, wanted: str = "") -> CertificateResponse:
-        peer = Peer(node.id, wanted or effective_role(node), cluster.id)
+    async def _issue_certificate(self, cluster: Cluster, node: Node, csr: str, role: str = "") -> CertificateResponse:
+        peer = Peer(node.id, role or effective_role(node), cluster.id)
         certificate = await issue_certificate(cluster, self._context.vault, csr, peer)
         return certificate_response(self._context, cluster, peer, certificate)
 
@@ -163,8 +165,8 @@ def _node_removed_error(id: str) -> Forbidden:
     return Forbidden(f"node {id} is not in this cluster any more: it was removed. Let it leave and join again")
 
 
-def _certificate_expiry(answer: CertificateResponse) -> datetime:
-    return datetime.fromtimestamp(Certificate.from_pem(answer.certificate).not_after, UTC)
+def _certificate_expiry(response: CertificateResponse) -> datetime:
+    return datetime.fromtimestamp(Certificate.from_pem(response.certificate).not_after, UTC)
 
 
 def certificate_response(context: Context, cluster: Cluster, peer: Peer, certificate: str) -> CertificateResponse:
@@ -190,13 +192,13 @@ def _cluster_with_ca(view: View) -> Cluster:
     return cluster
 
 
-def _check_grace_period(end: float) -> None:
+def _check_grace_period(not_after: float) -> None:
     now = datetime.now(UTC)
-    over = now - datetime.fromtimestamp(end, UTC)
-    if over < timedelta():
+    overdue = now - datetime.fromtimestamp(not_after, UTC)
+    if overdue < timedelta():
         raise InvalidArgument("the certificate is still valid: renew with it")
-    if over > RENEWAL_GRACE_PERIOD:
+    if overdue > RENEWAL_GRACE_PERIOD:
         raise Forbidden(
-            f"the node's certificate ended {over.days} days ago, "
+            f"the node's certificate ended {overdue.days} days ago, "
             f"which is more than {RENEWAL_GRACE_PERIOD.days}: let it leave and join again"
         )

@@ -22,11 +22,11 @@ class CanaryApprovalApi(Endpoints):
 
     async def approve(self, request: web.Request) -> web.Response:
         """Approve the pending update. If `version` is given, reject the request when the spec has changed since that version."""
-        seen = http.query_int(request, "version")
+        version = http.query_int(request, "version")
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             service = require_object(view, Service, request.match_info["id"])
-            if seen is not None and not service.respecified_at < seen <= service.version.index:
+            if version is not None and not service.respecified_at < version <= service.version.index:
                 raise VersionConflict("update out of sequence", ("service", service.id))
             _check_approvable(service)
             return [Put(promote_canary(service, view.now))], None
@@ -41,5 +41,5 @@ def _check_approvable(service: Service) -> None:
     if service.trial is None:
         raise Conflict(f"no update of service {name} waits for approval", ("service", service.id))
     if status and is_update_paused(service) and not awaits_approval(service):
-        steps = f"update the service again, or go back by `shoal service rollback {name}`"
-        raise Conflict(f"the update of service {name} has failed: {summarize_update_failure(status.message)}: {steps}")
+        hint = f"update the service again, or go back by `shoal service rollback {name}`"
+        raise Conflict(f"the update of service {name} has failed: {summarize_update_failure(status.message)}: {hint}")

@@ -33,113 +33,119 @@ class ClusterState(NamedTuple):
 Check = Callable[[ClusterState], Iterable[Finding]]
 
 
-def leader(known: ClusterState) -> Iterator[Finding]:
-    if not known.leads:
-        step = "start the managers that are down; if they are lost for good, see docs/cluster.md, After the loss of the quorum"
-        yield Finding(level=ERROR, topic="quorum", text=NO_LEADER_MESSAGE, next=step)
+def leader(state: ClusterState) -> Iterator[Finding]:
+    if not state.leads:
+        hint = "start the managers that are down; if they are lost for good, see docs/cluster.md, After the loss of the quorum"
+        yield Finding(level=ERROR, topic="quorum", text=NO_LEADER_MESSAGE, next=hint)
 
 
-def quorum(known: ClusterState) -> Iterator[Finding]:
-    managers = [node for node in known.view.all(Node) if node.manager_status is not None]
-    silent = [node for node in managers if node.manager_status and node.manager_status.reachability == "unreachable"]
-    if not known.leads or not known.votes:
+def quorum(state: ClusterState) -> Iterator[Finding]:
+    managers = [node for node in state.view.all(Node) if node.manager_status is not None]
+    unreachable = [
+        node for node in managers if node.manager_status and node.manager_status.reachability == "unreachable"
+    ]
+    if not state.leads or not state.votes:
         return
-    spare = len(managers) - len(silent) - (len(managers) // 2 + 1)
-    if silent:
+    spare = len(managers) - len(unreachable) - (len(managers) // 2 + 1)
+    if unreachable:
         risk = "if one more fails, nothing can be changed any more" if spare <= 0 else f"{spare} more may fail"
-        text = f"{len(silent)} of {len(managers)} managers cannot be reached ({_format_node_names(silent)}): {risk}"
-        lost = " ".join(unique_node_name(known.view, node) for node in silent)
-        step = f"bring them back; those that are lost: `shoal node demote {lost}`, and `shoal node promote` others"
-        yield Finding(level=ERROR if spare <= 0 else WARNING, topic="quorum", text=text, next=step)
-    elif len(managers) == 2 or (len(managers) == 1 and known.view.count(Node) > 2):
-        count = "the only manager" if len(managers) == 1 else "one of the two managers"
-        text = f"if {count} fails, nothing can be changed any more"
+        text = f"{len(unreachable)} of {len(managers)} managers cannot be reached ({_format_node_names(unreachable)}): {risk}"
+        lost = " ".join(unique_node_name(state.view, node) for node in unreachable)
+        hint = f"bring them back; those that are lost: `shoal node demote {lost}`, and `shoal node promote` others"
+        yield Finding(level=ERROR if spare <= 0 else WARNING, topic="quorum", text=text, next=hint)
+    elif len(managers) == 2 or (len(managers) == 1 and state.view.count(Node) > 2):
+        subject = "the only manager" if len(managers) == 1 else "one of the two managers"
+        text = f"if {subject} fails, nothing can be changed any more"
         yield Finding(
             level=WARNING, topic="quorum", text=text, next="`shoal node promote` nodes until there are 3 managers"
         )
 
 
-def nodes(known: ClusterState) -> Iterator[Finding]:
-    for node in known.view.all(Node):
+def nodes(state: ClusterState) -> Iterator[Finding]:
+    for node in state.view.all(Node):
         if node.status.state == "down":
-            why = f": {node.status.message}" if node.status.message else ""
-            step = f"look at the machine and at `systemctl status shoald` there; if it is lost, {removal_commands(known.view, node)}"
-            yield Finding(level=ERROR, topic="nodes", text=f"this node is down{why}", next=step, node=node_name(node))
+            reason = f": {node.status.message}" if node.status.message else ""
+            hint = f"look at the machine and at `systemctl status shoald` there; if it is lost, {removal_commands(state.view, node)}"
+            yield Finding(
+                level=ERROR, topic="nodes", text=f"this node is down{reason}", next=hint, node=node_name(node)
+            )
 
 
 def removal_commands(view: View, node: Node) -> str:
     """Return the commands that remove a lost node from the cluster."""
     name = unique_node_name(view, node)
-    first = f"`shoal node demote {name}`, then " if node.spec.role == "manager" else ""
-    return f"{first}`shoal node rm {name}`"
+    demote = f"`shoal node demote {name}`, then " if node.spec.role == "manager" else ""
+    return f"{demote}`shoal node rm {name}`"
 
 
-def versions(known: ClusterState) -> Iterator[Finding]:
+def versions(state: ClusterState) -> Iterator[Finding]:
     by_version: dict[str, list[Node]] = {}
-    for node in known.view.all(Node):
+    for node in state.view.all(Node):
         if version := node.description.engine.engine_version.rpartition("+shoal.")[2]:
             by_version.setdefault(version, []).append(node)
     if len(by_version) > 1:
-        told = "; ".join(f"{version} on {_format_node_names(found)}" for version, found in sorted(by_version.items()))
-        step = "upgrade the nodes with the older one: docs/upgrade.md"
+        summary = "; ".join(
+            f"{version} on {_format_node_names(group)}" for version, group in sorted(by_version.items())
+        )
+        hint = "upgrade the nodes with the older one: docs/upgrade.md"
         yield Finding(
-            level=WARNING, topic="versions", text=f"the nodes run different versions of Shoal: {told}", next=step
+            level=WARNING, topic="versions", text=f"the nodes run different versions of Shoal: {summary}", next=hint
         )
 
 
-def releases(known: ClusterState) -> Iterator[Finding]:
+def releases(state: ClusterState) -> Iterator[Finding]:
     """Report managers whose release is too old to read the current state."""
-    for node in known.view.all(Node):
-        is_silent = node.manager_status is not None and node.manager_status.reachability == "unreachable"
+    for node in state.view.all(Node):
+        is_unreachable = node.manager_status is not None and node.manager_status.reachability == "unreachable"
         if (
-            is_silent
-            and (found := describe_unreadable_objects(known.view, node.description.task_fields))
+            is_unreachable
+            and (unreadable := describe_unreadable_objects(state.view, node.description.task_fields))
             and node.status.state == "ready"
         ):
-            text = f"its manager is of an earlier release, which knows no {found}, and ends again and again"
-            step = "upgrade it again, or remove them: docs/upgrade.md, Going back"
-            yield Finding(level=ERROR, topic="versions", text=text, next=step, node=node_name(node))
+            text = f"its manager is of an earlier release, which knows no {unreadable}, and ends again and again"
+            hint = "upgrade it again, or remove them: docs/upgrade.md, Going back"
+            yield Finding(level=ERROR, topic="versions", text=text, next=hint, node=node_name(node))
 
 
-def certificates(known: ClusterState) -> Iterator[Finding]:
-    for cluster in known.view.all(Cluster):
+def certificates(state: ClusterState) -> Iterator[Finding]:
+    for cluster in state.view.all(Cluster):
         roots = cluster.tls_info.trust_root
         if roots and cluster.root_rotation is None:
-            first = min(map(Certificate.from_der, parse_pem_bundle(roots)), key=lambda one: one.not_after)
-            step = "`shoal swarm ca --rotate` makes a new root"
-            yield from expiry_findings("the cluster's root", first, known.view.now.timestamp(), step)
+            earliest = min(map(Certificate.from_der, parse_pem_bundle(roots)), key=lambda root: root.not_after)
+            hint = "`shoal swarm ca --rotate` makes a new root"
+            yield from expiry_findings("the cluster's root", earliest, state.view.now.timestamp(), hint)
 
 
-def ports(known: ClusterState) -> Iterator[Finding]:
-    for node in known.view.all(Node):
-        if found := node.description.taken_ports:
-            step = "`ss -lntup` there shows the program: end it, or publish another port"
+def ports(state: ClusterState) -> Iterator[Finding]:
+    for node in state.view.all(Node):
+        if taken := node.description.taken_ports:
+            hint = "`ss -lntup` there shows the program: end it, or publish another port"
             yield Finding(
                 level=WARNING,
                 topic="ports",
-                text=describe_port_conflict(known.view, node, found),
-                next=step,
+                text=describe_port_conflict(state.view, node, taken),
+                next=hint,
                 node=node_name(node),
             )
 
 
-def services(known: ClusterState) -> Iterator[Finding]:
-    for service in sorted(known.view.all(Service), key=lambda service: service.spec.name):
-        yield from service_findings(known.view, service)
+def services(state: ClusterState) -> Iterator[Finding]:
+    for service in sorted(state.view.all(Service), key=lambda service: service.spec.name):
+        yield from service_findings(state.view, service)
 
 
 def service_findings(view: View, service: Service) -> Iterator[Finding]:
-    now, name = assess_health(view, service), service.spec.name
-    if now.state not in (HEALTHY, CONVERGING):
-        text = f"service {name} runs {now.running} of {now.wanted} tasks: {now.why}"
+    health, name = assess_health(view, service), service.spec.name
+    if health.state not in (HEALTHY, CONVERGING):
+        text = f"service {name} runs {health.running} of {health.wanted} tasks: {health.why}"
         yield Finding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}`")
     elif awaits_approval(service):
         text = f"an update of service {name} waits for approval"
-        step = f"`shoal service approve {name}`, or `shoal service rollback {name}`"
-        yield Finding(level=WARNING, topic="updates", text=text, next=step)
-    elif service.spec.schedule and (why := last_run_error(service)):
+        hint = f"`shoal service approve {name}`, or `shoal service rollback {name}`"
+        yield Finding(level=WARNING, topic="updates", text=text, next=hint)
+    elif service.spec.schedule and (error := last_run_error(service)):
         yield Finding(
-            level=WARNING, topic="services", text=f"job {name}: {why}", next=f"`shoal service history {name}`"
+            level=WARNING, topic="services", text=f"job {name}: {error}", next=f"`shoal service history {name}`"
         )
 
 
@@ -151,57 +157,57 @@ def messages(known: ClusterState) -> Iterator[Finding]:
             yield Finding(level=WARNING, topic="messages", text=text, next=f"`shoal notify test {name}` tries it now")
 
 
-def accounts(known: ClusterState) -> Iterator[Finding]:
-    for account in sorted(known.view.all(RegistryAccount), key=lambda account: account.spec.name):
+def accounts(state: ClusterState) -> Iterator[Finding]:
+    for account in sorted(state.view.all(RegistryAccount), key=lambda account: account.spec.name):
         if account.trouble:
             name = account.spec.name
             text = f"the cluster's account for {name} fails since {account.failing_since:%Y-%m-%d %H:%M} UTC: {account.trouble}"
-            step = f"`shoal registry login {name}` replaces it: new tasks may find no image until then"
-            yield Finding(level=WARNING, topic="accounts", text=text, next=step)
+            hint = f"`shoal registry login {name}` replaces it: new tasks may find no image until then"
+            yield Finding(level=WARNING, topic="accounts", text=text, next=hint)
 
 
-def addresses(known: ClusterState) -> Iterator[Finding]:
-    for told in (subnet_overlap_warnings(known.view), ingress_exhaustion_warnings(known.view)):
-        for node_id, text in told.items():
-            if node := known.view.get(Node, node_id):
+def addresses(state: ClusterState) -> Iterator[Finding]:
+    for warnings in (subnet_overlap_warnings(state.view), ingress_exhaustion_warnings(state.view)):
+        for node_id, text in warnings.items():
+            if node := state.view.get(Node, node_id):
                 # text includes the fix
                 yield Finding(level=WARNING, topic="addresses", text=text, node=node_name(node))
 
 
-def web(known: ClusterState) -> Iterator[Finding]:
+def web(cluster: ClusterState) -> Iterator[Finding]:
     """Report certificates that cannot be issued or renewed, and nodes whose proxy does not serve routes."""
-    view, now = known.view, known.view.now
+    view, now = cluster.view, cluster.view.now
     if not view.sizes(Service, "web"):
         return
-    late = [one for one in view.all(WebCertificate) if one.trouble and one.until - now < (one.until - one.since) / 4]
-    if late:
-        first = min(late, key=lambda one: one.until)
-        names = summarize_names(sorted(one.spec.name for one in late))
-        over = f"they have none since {first.until:%Y-%m-%d}" if first.chain else "they have none yet"
-        state = f"the first one ends on {first.until:%Y-%m-%d}" if first.until > now else over
+    overdue = [c for c in view.all(WebCertificate) if c.trouble and c.until - now < (c.until - c.since) / 4]
+    if overdue:
+        first = min(overdue, key=lambda c: c.until)
+        names = summarize_names(sorted(c.spec.name for c in overdue))
+        missing = f"they have none since {first.until:%Y-%m-%d}" if first.chain else "they have none yet"
+        state = f"the first one ends on {first.until:%Y-%m-%d}" if first.until > now else missing
         text = f"web addresses get no new certificate ({names}); {state}: {first.trouble}"
-        step = f"put that right; `shoal web renew {first.spec.name}` then tries again at once"
-        yield Finding(level=WARNING if first.until > now else ERROR, topic="web", text=text, next=step)
+        hint = f"put that right; `shoal web renew {first.spec.name}` then tries again at once"
+        yield Finding(level=WARNING if first.until > now else ERROR, topic="web", text=text, next=hint)
     for node in view.all(Node):
         if node.description.web and node.status.state != "down":
             text = f"it does not lead to web addresses: {node.description.web}"
             yield Finding(level=WARNING, topic="web", text=text, next=PORT_CONFLICT_HINT, node=node_name(node))
 
 
-def registry(known: ClusterState) -> Iterator[Finding]:
-    if thin := sum(not is_fully_replicated(known.view, content) for content in known.view.all(RegistryContent)):
-        text = f"blobs of the cluster's registry that are on fewer nodes than they should be: {thin}"
-        step = "nothing, if it becomes less by itself; else `shoal registry df` shows which nodes wait"
-        yield Finding(level=WARNING, topic="registry", text=text, next=step)
+def registry(state: ClusterState) -> Iterator[Finding]:
+    if count := sum(not is_fully_replicated(state.view, content) for content in state.view.all(RegistryContent)):
+        text = f"blobs of the cluster's registry that are on fewer nodes than they should be: {count}"
+        hint = "nothing, if it becomes less by itself; else `shoal registry df` shows which nodes wait"
+        yield Finding(level=WARNING, topic="registry", text=text, next=hint)
 
 
-def data(known: ClusterState) -> Iterator[Finding]:
-    yield from volume_checks.check_replicas(known.view)
-    yield from volume_checks.check_stranded_volumes(known.view)
+def data(state: ClusterState) -> Iterator[Finding]:
+    yield from volume_checks.check_replicas(state.view)
+    yield from volume_checks.check_stranded_volumes(state.view)
 
 
-def _format_node_names(found: Iterable[Node]) -> str:
-    return summarize_names(sorted(map(node_name, found)))
+def _format_node_names(members: Iterable[Node]) -> str:
+    return summarize_names(sorted(map(node_name, members)))
 
 
 CHECKS: tuple[Check, ...] = (

@@ -32,34 +32,34 @@ def with_default_network(view: View, spec: ServiceSpec, before: ServiceSpec | No
     Otherwise its tasks would share the node's bridge with other users' containers. A service that an admin created without a
     network is left unchanged.
     """
-    asker, stack = caller.current(), spec.labels.get(STACK_LABEL, "")
-    named = spec.task_template.networks or spec.networks
-    as_before = before is not None and not before.task_template.networks
-    if asker.role != DEPLOY or named or as_before or stack not in asker.stacks:
+    user, stack = caller.current(), spec.labels.get(STACK_LABEL, "")
+    networks = spec.task_template.networks or spec.networks
+    had_no_network = before is not None and not before.task_template.networks
+    if user.role != DEPLOY or networks or had_no_network or stack not in user.stacks:
         return SpecWithNetwork(view, spec, [])
     name = f"{stack}_default"
-    found = next(iter(view.find(Network, "name", name.lower())), None)
-    network = found or Network(
+    existing = next(iter(view.find(Network, "name", name.lower())), None)
+    network = existing or Network(
         id=object_id(), spec=NetworkSpec(name=name, driver="overlay", scope="swarm", labels={STACK_LABEL: stack})
     )
-    ahead = OverlayView(view)
-    ahead.put(network)
+    overlay = OverlayView(view)
+    overlay.put(network)
     attachment = NetworkAttachmentConfig(target=network.id)
     spec = replace(spec, task_template=replace(spec.task_template, networks=[attachment]))
-    return SpecWithNetwork(ahead, spec, [] if found else [Put(network)])
+    return SpecWithNetwork(overlay, spec, [] if existing else [Put(network)])
 
 
-def merge_client_spec(view: View, before: ServiceSpec, given: ServiceSpec, agent: str) -> ServiceSpec:
-    """Return `given` with the extension fields that Docker clients drop restored.
+def merge_client_spec(view: View, before: ServiceSpec, spec: ServiceSpec, agent: str) -> ServiceSpec:
+    """Return `spec` with the extension fields that Docker clients drop restored.
 
     Fields set by a deploy user are not restored if the update grants privileges that this user lacks, because the admin making
     the update cannot see those fields.
     """
-    found = restore_extension_fields(before, given, agent)
+    merged = restore_extension_fields(before, spec, agent)
     stack = before.labels.get(STACK_LABEL, "")
-    hidden = found != given and before.confined and caller.current().role != DEPLOY
+    hidden = merged != spec and before.confined and caller.current().role != DEPLOY
     return (
-        given
-        if hidden and confinement_violation(view, found.task_template, Caller(role=DEPLOY, stacks=(stack,)))
-        else found
+        spec
+        if hidden and confinement_violation(view, merged.task_template, Caller(role=DEPLOY, stacks=(stack,)))
+        else merged
     )

@@ -54,17 +54,17 @@ class Context:
         view may have been stale. `build` sees the whole state; its changes are then checked against the caller's permissions.
         With `leading`, the commit succeeds only on the leader.
         """
-        current = False
+        synced = False
         for _ in range(MAX_COMMIT_ATTEMPTS):
             try:
                 view = self.store.view()
                 changes, result = build(view)
                 authorize_changes(view, changes, caller.current())
             except ShoalError:
-                if current:
+                if synced:
                     raise
                 await self.store.barrier()
-                current = True
+                synced = True
                 continue
             try:
                 record = audit.encode_audit_record(view, changes, self.node_id)

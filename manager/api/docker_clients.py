@@ -18,44 +18,42 @@ _DOCKER_CLI_AGENT_PREFIX = "Docker-Client/"
 T = TypeVar("T", bound=msgspec.Struct)
 
 
-def restore_extension_fields(before: ServiceSpec, given: ServiceSpec, agent: str) -> ServiceSpec:
-    """Return `given` with the extension fields that the client `agent` dropped restored from `before`.
+def restore_extension_fields(before: ServiceSpec, spec: ServiceSpec, agent: str) -> ServiceSpec:
+    """Return `spec` with the extension fields that the client `agent` dropped restored from `before`.
 
     This covers the service, container and placement fields, and those of networks and ports that are otherwise unchanged.
     """
     if agent.startswith(SHOAL_AGENT_PREFIX):  # Shoal clients change networks only in the task template
-        return given if given.task_template.networks else replace(given, networks=[])
-    old, new = before.task_template, given.task_template
+        return spec if spec.task_template.networks else replace(spec, networks=[])
+    old, new = before.task_template, spec.task_template
     if old.container_spec and new.container_spec:
         new = replace(new, container_spec=_copy_extension_fields(old.container_spec, new.container_spec))
     if old.placement and old.placement.pinned:
         new = replace(new, placement=_copy_extension_fields(old.placement, new.placement or Placement()))
-    new = replace(new, networks=_merge_networks(before, given))
-    given = _copy_extension_fields(before, replace(given, task_template=new))
-    if given.endpoint_spec and before.endpoint_spec:
-        ports = _restore_unchanged_items(before.endpoint_spec.ports, given.endpoint_spec.ports)
-        given = replace(given, endpoint_spec=replace(given.endpoint_spec, ports=ports))
-    return given
+    new = replace(new, networks=_merge_networks(before, spec))
+    spec = _copy_extension_fields(before, replace(spec, task_template=new))
+    if spec.endpoint_spec and before.endpoint_spec:
+        ports = _restore_unchanged_items(before.endpoint_spec.ports, spec.endpoint_spec.ports)
+        spec = replace(spec, endpoint_spec=replace(spec.endpoint_spec, ports=ports))
+    return spec
 
 
-def _merge_networks(before: ServiceSpec, given: ServiceSpec) -> list[NetworkAttachmentConfig]:
+def _merge_networks(before: ServiceSpec, spec: ServiceSpec) -> list[NetworkAttachmentConfig]:
     """Return the task template's networks, unless the client set or changed only the top-level ones."""
     old = before.task_template.networks
-    inner, top = (
-        _restore_unchanged_items(old, networks) for networks in (given.task_template.networks, given.networks)
-    )
+    inner, top = (_restore_unchanged_items(old, networks) for networks in (spec.task_template.networks, spec.networks))
     changed = before.networks and top and top != old and inner == old
     return top if changed or not inner else inner
 
 
-def _restore_unchanged_items(before: Sequence[T], given: Sequence[T]) -> list[T]:
-    known = [(_copy_extension_fields(type(item)(), item), item) for item in before]
-    return [next((item for plain, item in known if plain == new), new) for new in given]
+def _restore_unchanged_items(before: Sequence[T], items: Sequence[T]) -> list[T]:
+    pairs = [(_copy_extension_fields(type(item)(), item), item) for item in before]
+    return [next((item for plain, item in pairs if plain == new), new) for new in items]
 
 
-def _copy_extension_fields(before: T, given: T) -> T:
-    """Return `given` with its extension fields copied from `before`."""
-    return replace(given, **{name: getattr(before, name) for name in EXTENSION_FIELDS[type(given)]})
+def _copy_extension_fields(before: T, spec: T) -> T:
+    """Return `spec` with its extension fields copied from `before`."""
+    return replace(spec, **{name: getattr(before, name) for name in EXTENSION_FIELDS[type(spec)]})
 
 
 def check_swarm_initialized(cluster: Cluster, agent: str) -> None:

@@ -48,49 +48,49 @@ class DoctorApi(Endpoints):
 
     async def run_checks(self, request: web.Request) -> web.Response:
         """Run all checks. This also works without a leader, which is reported as a finding."""
-        wish = await http.read_json(request, CheckupRequest)
+        body = await http.read_json(request, CheckupRequest)
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(READ_BARRIER_TIMEOUT):
                 await self._context.store.barrier()
         view = self._context.view
-        if wish.repair and not is_manager_request(request, view):
+        if body.repair and not is_manager_request(request, view):
             raise Forbidden("a worker can repair itself only")
         group = self._context.group
-        known = ClusterState(view, any(member.leader for member in group.members()), group.votes)
-        found = [finding for check in CHECKS for finding in run_check(check, known)]
+        state = ClusterState(view, any(member.leader for member in group.members()), group.votes)
+        findings = [finding for check in CHECKS for finding in run_check(check, state)]
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
-        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
-        outside, answers = await asyncio.gather(
+        slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
+        web_findings, responses = await asyncio.gather(
             await_check("web addresses", check_web_routes(view, nodes, self._context.names)),
-            asyncio.gather(*(self._check_node(node, wish, free) for node in nodes)),
+            asyncio.gather(*(self._check_node(node, body, slots) for node in nodes)),
         )
-        silent, found = {}, [*found, *outside]
-        for node, answer in zip(nodes, answers, strict=True):
-            if isinstance(answer, UnreachableNode):
-                silent[node.id] = _unreachable_finding(answer)
+        unreachable, findings = {}, [*findings, *web_findings]
+        for node, response in zip(nodes, responses, strict=True):
+            if isinstance(response, UnreachableNode):
+                unreachable[node.id] = _unreachable_finding(response)
             else:
-                found += [replace(finding, node=node_name(node)) for finding in answer]
-        heard = sorted(node_name(node) for node in nodes if node.id not in silent)
-        return http.json_response(ClusterCheckup(nodes=heard, findings=found, silent=silent))
+                findings += [replace(finding, node=node_name(node)) for finding in response]
+        checked = sorted(node_name(node) for node in nodes if node.id not in unreachable)
+        return http.json_response(ClusterCheckup(nodes=checked, findings=findings, silent=unreachable))
 
     async def _check_node(
-        self, node: Node, wish: CheckupRequest, free: asyncio.Semaphore
+        self, node: Node, body: CheckupRequest, slots: asyncio.Semaphore
     ) -> Sequence[Finding] | UnreachableNode:
-        async with free:
-            asked = time.time()
+        async with slots:
+            sent_at = time.time()
             report = await request_node_report(
-                self._context, node, wire.NetworkRequest(id="", repair=wish.repair, whole=True)
+                self._context, node, wire.NetworkRequest(id="", repair=body.repair, whole=True)
             )
             if isinstance(report, UnreachableNode):
                 return report
-            found = [*findings_from_report(report, asked, time.time())]
-            return [*found, *await check_peer_port(node.description.peers)]
+            findings = [*findings_from_report(report, sent_at, time.time())]
+            return [*findings, *await check_peer_port(node.description.peers)]
 
 
 def _unreachable_finding(node: UnreachableNode) -> Finding:
     text = f"this node could not be asked: {node.reason}"
-    step = "run this again; if it stays so, `systemctl status shoald` and `journalctl -u shoald` there"
-    return Finding(level=UNKNOWN, topic="nodes", text=text, next=step, node=node.node)
+    hint = "run this again; if it stays so, `systemctl status shoald` and `journalctl -u shoald` there"
+    return Finding(level=UNKNOWN, topic="nodes", text=text, next=hint, node=node.node)
 
 
 async def check_peer_port(peers: str) -> list[Finding]:
@@ -104,21 +104,21 @@ async def check_peer_port(peers: str) -> list[Finding]:
         writer.transport.abort()
     except (OSError, TimeoutError) as error:
         text = f"the manager has no connection to port {port} of this node: {str(error) or 'no answer'}"
-        step = f"open port {port}/TCP for all nodes; until then managers do not reach its tasks' containers"
+        hint = f"open port {port}/TCP for all nodes; until then managers do not reach its tasks' containers"
         if isinstance(error, ConnectionRefusedError):
-            step = f"nothing listens at {peers}: `journalctl -u shoald` there says why, and `systemctl restart shoald` tries it again"
-        return [Finding(level=WARNING, topic="ports", text=text, next=step)]
+            hint = f"nothing listens at {peers}: `journalctl -u shoald` there says why, and `systemctl restart shoald` tries it again"
+        return [Finding(level=WARNING, topic="ports", text=text, next=hint)]
     return []
 
 
-def findings_from_report(report: wire.NetworkReport, asked: float, answered: float) -> Iterator[Finding]:
-    """Convert a node's report to findings. `asked` and `answered` are the request and response times on this manager's clock."""
+def findings_from_report(report: wire.NetworkReport, sent_at: float, received_at: float) -> Iterator[Finding]:
+    """Convert a node's report to findings. `sent_at` and `received_at` are the request and response times on this manager's clock."""
     yield from report.findings
     yield from map(network_finding, report.differences)
     if report.error:
         yield Finding(level=UNKNOWN, topic="network", text=report.error, next="`journalctl -u shoald` there")
     if report.ended:
-        yield from clock_skew_findings(report.ended - answered, asked - report.began)
+        yield from clock_skew_findings(report.ended - received_at, sent_at - report.began)
     else:
         text = "only the network of this node was looked at: it runs an older Shoal"
         yield Finding(level=UNKNOWN, topic="versions", text=text, next="upgrade it: docs/upgrade.md")
@@ -131,28 +131,30 @@ class NetworkDoctorApi(Endpoints):
         return [web.post(doctor.CLUSTER_DOCTOR_PATH, self.diagnose)]
 
     async def diagnose(self, request: web.Request) -> web.Response:
-        wish = await http.read_json(request, doctor.DiagnosisRequest)
+        body = await http.read_json(request, doctor.DiagnosisRequest)
         await self._context.store.barrier()
         view = self._context.view
-        if wish.repair and not is_manager_request(request, view):
+        if body.repair and not is_manager_request(request, view):
             raise Forbidden("a worker can repair its own network only: run this on a manager to repair all nodes")
         nodes = sorted(view.all(Node), key=node_name)
-        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
-        answers = await asyncio.gather(*(self._diagnose_node(node, wish, free) for node in nodes))
-        known = {name for answer in answers if isinstance(answer, wire.NetworkReport) for name in answer.networks}
-        for reference in wish.networks:
-            if reference not in known and find_object(view, Network, reference) is None:
+        slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
+        responses = await asyncio.gather(*(self._diagnose_node(node, body, slots) for node in nodes))
+        reported = {
+            name for response in responses if isinstance(response, wire.NetworkReport) for name in response.networks
+        }
+        for reference in body.networks:
+            if reference not in reported and find_object(view, Network, reference) is None:
                 raise NotFound(f"network {reference} not found", ("network", reference))
-        return http.json_response(_merge_reports(nodes, answers))
+        return http.json_response(_merge_reports(nodes, responses))
 
-    async def _diagnose_node(self, node: Node, wish: doctor.DiagnosisRequest, free: asyncio.Semaphore) -> NodeResponse:
+    async def _diagnose_node(self, node: Node, body: doctor.DiagnosisRequest, slots: asyncio.Semaphore) -> NodeResponse:
         if node.status.state == "down":
             return UnreachableNode(node=node_name(node), reason="it is down")
-        async with free:
-            request = wire.NetworkRequest(id="", networks=wish.networks, repair=wish.repair)
+        async with slots:
+            request = wire.NetworkRequest(id="", networks=body.networks, repair=body.repair)
             report = await request_node_report(self._context, node, request)
-        failed = isinstance(report, wire.NetworkReport) and report.error
-        return UnreachableNode(node=node_name(node), reason=failed) if failed else report
+        error = isinstance(report, wire.NetworkReport) and report.error
+        return UnreachableNode(node=node_name(node), reason=error) if error else report
 
 
 async def request_node_report(context: Context, node: Node, request: wire.NetworkRequest) -> NodeResponse:
@@ -163,10 +165,10 @@ async def request_node_report(context: Context, node: Node, request: wire.Networ
         return UnreachableNode(node=node_name(node), reason=error.message)
 
 
-def _merge_reports(nodes: Sequence[Node], answers: Sequence[NodeResponse]) -> doctor.Diagnosis:
-    reports = [(node_name(n), a) for n, a in zip(nodes, answers, strict=True) if isinstance(a, wire.NetworkReport)]
+def _merge_reports(nodes: Sequence[Node], responses: Sequence[NodeResponse]) -> doctor.Diagnosis:
+    reports = [(node_name(n), r) for n, r in zip(nodes, responses, strict=True) if isinstance(r, wire.NetworkReport)]
     return doctor.Diagnosis(
         nodes=[name for name, _ in reports],
-        differences=[replace(found, node=name) for name, report in reports for found in report.differences],
-        unreachable=[answer for answer in answers if isinstance(answer, UnreachableNode)],
+        differences=[replace(diff, node=name) for name, report in reports for diff in report.differences],
+        unreachable=[response for response in responses if isinstance(response, UnreachableNode)],
     )

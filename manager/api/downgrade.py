@@ -29,8 +29,8 @@ class DowngradeApi(Endpoints):
 
 
 def _downgrade_changes(view: View) -> tuple[Sequence[Change], dict[str, str]]:
-    said = {
+    response = {
         "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB)),
         "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS)),
     }
-    return [*map(Delete, view.all(Stack)), *map(Delete, view.all(VolumeHome))], said
+    return [*map(Delete, view.all(Stack)), *map(Delete, view.all(VolumeHome))], response

@@ -32,32 +32,32 @@ class EventsApi(Endpoints):
 
     async def _stream_events(self) -> AsyncGenerator[bytes, None]:
         async for event in self._context.store.watch():
-            for changed in event.changes:
-                for line in (*change_events(changed), *rebalance_events(self._context.store.view(), changed)):
+            for change in event.changes:
+                for line in (*change_events(change), *rebalance_events(self._context.store.view(), change)):
                     yield msgspec.json.encode(line) + b"\n"
 
 
-def change_events(changed: ObjectChange) -> Iterator[dict[str, Any]]:
+def change_events(change: ObjectChange) -> Iterator[dict[str, Any]]:
     """Yield the event for a store change, unless only internal fields changed."""
-    subject = changed.object
+    subject = change.object
     if not isinstance(subject, EVENT_KINDS) or (
-        isinstance(subject, VolumeHome) and None in (changed.before, changed.after)
+        isinstance(subject, VolumeHome) and None in (change.before, change.after)
     ):
         return  # nodes report volume creation and removal
-    action = "create" if changed.before is None else "remove" if changed.after is None else "update"
+    action = "create" if change.before is None else "remove" if change.after is None else "update"
     attributes = {"name": next(filter(None, object_names(subject)), "")}
     if action == "update":
-        found = _update_attributes(changed.before, changed.after)
-        if not found:
+        updated = _update_attributes(change.before, change.after)
+        if not updated:
             return
-        attributes |= found
+        attributes |= updated
     yield _build_event(subject, action, attributes)
 
 
-def rebalance_events(view: View, changed: ObjectChange) -> Iterator[dict[str, Any]]:
+def rebalance_events(view: View, change: ObjectChange) -> Iterator[dict[str, Any]]:
     """Yield a service event when a task starts to move to another node."""
-    task = changed.after
-    if changed.before is not None or not isinstance(task, Task) or not task.replaces:
+    task = change.after
+    if change.before is not None or not isinstance(task, Task) or not task.replaces:
         return
     service, old = view.get(Service, task.service_id), view.get(Task, task.replaces)
     source, target = (view.get(Node, old.node_id) if old else None), view.get(Node, task.node_id)
@@ -80,37 +80,37 @@ def _build_event(subject: StoredObject, action: str, attributes: dict[str, str])
 
 def _update_attributes(before: Any, after: Any) -> dict[str, str]:
     """Return the old and new values of an update, named like Docker's event attributes."""
-    found: dict[str, str] = {}
+    attrs: dict[str, str] = {}
     match after:
         case Service():
-            _add_if_changed(found, "replicas", _replicas(before), _replicas(after))
+            _add_if_changed(attrs, "replicas", _replicas(before), _replicas(after))
             if text := _autoscale_message(before, after):
-                found["autoscale"] = text
-            _add_if_changed(found, "image", _image(before), _image(after))
-            _add_if_changed(found, "updatestate", _update_state(before), _update_state(after))
-            _add_if_changed(found, "approval", *("awaited" if awaits_approval(one) else "" for one in (before, after)))
-            found |= _job_run_attributes(before, after)
+                attrs["autoscale"] = text
+            _add_if_changed(attrs, "image", _image(before), _image(after))
+            _add_if_changed(attrs, "updatestate", _update_state(before), _update_state(after))
+            _add_if_changed(attrs, "approval", *("awaited" if awaits_approval(obj) else "" for obj in (before, after)))
+            attrs |= _job_run_attributes(before, after)
         case Node():
-            _add_if_changed(found, "state", before.status.state, after.status.state)
-            _add_if_changed(found, "availability", before.spec.availability, after.spec.availability)
-            _add_if_changed(found, "role", before.spec.role, after.spec.role)
-            _add_if_changed(found, "web", before.description.web, after.description.web)
+            _add_if_changed(attrs, "state", before.status.state, after.status.state)
+            _add_if_changed(attrs, "availability", before.spec.availability, after.spec.availability)
+            _add_if_changed(attrs, "role", before.spec.role, after.spec.role)
+            _add_if_changed(attrs, "web", before.description.web, after.description.web)
         case VolumeHome():
-            _add_if_changed(found, "home", before.node_id, after.node_id)
-            _add_if_changed(found, "moving", before.moving, after.moving)
-            _add_if_changed(found, "note", before.note, after.note)
-            return found
+            _add_if_changed(attrs, "home", before.node_id, after.node_id)
+            _add_if_changed(attrs, "moving", before.moving, after.moving)
+            _add_if_changed(attrs, "note", before.note, after.note)
+            return attrs
         case RegistryAccount():
-            _add_if_changed(found, "state", *("failing" if one.trouble else "ok" for one in (before, after)))
+            _add_if_changed(attrs, "state", *("failing" if obj.trouble else "ok" for obj in (before, after)))
         case WebCertificate():
-            _add_if_changed(found, "until", *(f"{one.until:%Y-%m-%d}" if one.chain else "" for one in (before, after)))
-            _add_if_changed(found, "trouble", before.trouble, after.trouble)
-    return found or ({"spec": "changed"} if before.spec != after.spec else {})
+            _add_if_changed(attrs, "until", *(f"{obj.until:%Y-%m-%d}" if obj.chain else "" for obj in (before, after)))
+            _add_if_changed(attrs, "trouble", before.trouble, after.trouble)
+    return attrs or ({"spec": "changed"} if before.spec != after.spec else {})
 
 
-def _add_if_changed(found: dict[str, str], name: str, old: str, new: str) -> None:
+def _add_if_changed(attrs: dict[str, str], name: str, old: str, new: str) -> None:
     if old != new:
-        found |= {f"{name}.new": new, f"{name}.old": old} if old else {f"{name}.new": new}
+        attrs |= {f"{name}.new": new, f"{name}.old": old} if old else {f"{name}.new": new}
 
 
 def _replicas(service: Service) -> str:
@@ -131,13 +131,13 @@ def _image(service: Service) -> str:
 
 def _job_run_attributes(before: Service, after: Service) -> dict[str, str]:
     """Return the event attributes of the latest job run that started or finished."""
-    known = before.job_status.runs if before.job_status else []
-    news = [run for run in (after.job_status.runs if after.job_status else ()) if run not in known]
-    if not news:
+    old_runs = before.job_status.runs if before.job_status else []
+    new_runs = [run for run in (after.job_status.runs if after.job_status else ()) if run not in old_runs]
+    if not new_runs:
         return {}
-    run = news[-1]
-    ended = {"exitcode": str(run.exit_code)} if run.state in (COMPLETE, FAILED) else {}
-    return {"run": str(run.number), "runstate": run.state, **ended}
+    run = new_runs[-1]
+    result = {"exitcode": str(run.exit_code)} if run.state in (COMPLETE, FAILED) else {}
+    return {"run": str(run.number), "runstate": run.state, **result}
 
 
 def _update_state(service: Service) -> str:

@@ -30,13 +30,13 @@ class JobRunsApi(Endpoints):
 
     async def run(self, request: web.Request) -> web.Response:
         """Start a run and return its number without waiting for it."""
-        given = await http.read_json(request, RunRequest)
+        body = await http.read_json(request, RunRequest)
 
         def build(view: View) -> tuple[Sequence[Change], int]:
             check_managers_support(view, SCHEDULES, "runs of jobs")
             service = require_object(view, Service, request.match_info["id"])
             _check_runnable(service)
-            after = start_run(service, view.now, args=given.args)
+            after = start_run(service, view.now, args=body.args)
             assert after.job_status is not None
             return [Put(after)], after.job_status.job_iteration.index
 
@@ -44,10 +44,10 @@ class JobRunsApi(Endpoints):
 
 
 def _check_runnable(service: Service) -> None:
-    name, about = service.spec.name, ("service", service.spec.name)
+    name, subject = service.spec.name, ("service", service.spec.name)
     if not is_job(service):
-        raise InvalidArgument(f"service {name} is no job: only jobs have runs", about)
+        raise InvalidArgument(f"service {name} is no job: only jobs have runs", subject)
     if service.stopped:
-        raise Conflict(f"service {name} is stopped: start it first", about)
-    if why := run_blocked_reason(service):
-        raise Conflict(f"job {name} cannot run now: it is {why}", about)
+        raise Conflict(f"service {name} is stopped: start it first", subject)
+    if reason := run_blocked_reason(service):
+        raise Conflict(f"job {name} cannot run now: it is {reason}", subject)

@@ -27,8 +27,8 @@ class LocateApi(Endpoints):
 
     async def list_nodes(self, request: web.Request) -> web.Response:
         """List the nodes. With `open`, list only those that give managers access to all their containers."""
-        wanted = http.query_bool(request, "open")
-        nodes = [node for node in self._context.view.all(Node) if node.description.open or not wanted]
+        only_open = http.query_bool(request, "open")
+        nodes = [node for node in self._context.view.all(Node) if node.description.open or not only_open]
         return http.json_response([NodeLocation(**node_location_fields(self._context, node)) for node in nodes])
 
     async def locate_container(self, request: web.Request) -> web.Response:
@@ -37,18 +37,18 @@ class LocateApi(Endpoints):
         node = view.get(Node, task.node_id) if task is not None else None
         if task is None or node is None:
             raise NotFound(f"no node has a container of a task {name}", ("container", name))
-        place = ContainerLocation(
+        location = ContainerLocation(
             task_id=task.id,
             task_name=task.name,
             container_id=container_id_of(task),
             closed=confinement_violation(self._context.store.view(), task_spec(view, task), caller.current()),
             **node_location_fields(self._context, node),
         )
-        return http.json_response(place)
+        return http.json_response(location)
 
 
 def node_location_fields(context: Context, node: Node) -> dict[str, str]:
-    """Return the NodePlace fields for a node."""
+    """Return the NodeLocation fields for a node."""
     key = context.dispatcher.sharing.grant_key(node.id)
     return {
         "node_id": node.id,
@@ -78,14 +78,14 @@ def _find_by_slot(view: View, name: str, slot: str) -> Task | None:
     return max(filter(container_id_of, tasks), key=lambda task: (should_run(task), task.created_at), default=None)
 
 
-def _find_by_short_id(view: View, start: str) -> Task | None:
-    if len(start) < SHORT_ID_LENGTH or not start.isalnum():
+def _find_by_short_id(view: View, prefix: str) -> Task | None:
+    if len(prefix) < SHORT_ID_LENGTH or not prefix.isalnum():
         return None
-    found = [
+    matches = [
         task
         for task in view.all(Task)
-        if (id := container_id_of(task)) and (id.startswith(start) or task.id.startswith(start))
+        if (id := container_id_of(task)) and (id.startswith(prefix) or task.id.startswith(prefix))
     ]
-    if len(found) > 1:
-        raise InvalidArgument(f"{len(found)} tasks' containers begin with {start}: give more of the id")
-    return found[0] if found else None
+    if len(matches) > 1:
+        raise InvalidArgument(f"{len(matches)} tasks' containers begin with {prefix}: give more of the id")
+    return matches[0] if matches else None

@@ -39,10 +39,10 @@ class LogMerger(Generic[T]):
         self._pending_logs.discard(log)
         self._changed.set()
 
-    async def add(self, log: str, at: datetime, line: T) -> None:
+    async def add(self, log: str, timestamp: datetime, line: T) -> None:
         """Buffer a line, waiting while this log's buffer is full."""
         await self._buffer_slots[log].acquire()
-        heappush(self._heap, (at, next(self._sequence), log, line))
+        heappush(self._heap, (timestamp, next(self._sequence), log, line))
         self._buffered_counts[log] += 1
         self._record_activity(log)
 
@@ -68,9 +68,9 @@ class LogMerger(Generic[T]):
                     await self.wait_for_change()
         except TimeoutError:
             self._pending_logs.clear()
-        at, _, log, line = heappop(self._heap)
+        timestamp, _, log, line = heappop(self._heap)
         self._buffer_slots[log].release()
         self._buffered_counts[log] -= 1
-        if not self._buffered_counts[log] and log in self._open_logs and datetime.now(UTC) - at > LIVE_LINE_AGE:
+        if not self._buffered_counts[log] and log in self._open_logs and datetime.now(UTC) - timestamp > LIVE_LINE_AGE:
             self._pending_logs.add(log)
         return line

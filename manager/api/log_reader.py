@@ -21,7 +21,7 @@ OpenLogStream = Callable[[LogRequest], AsyncGenerator[LogChunk, None]]
 
 
 class TaskLogReader:
-    """Reads one task's log across reconnects. Each call to `ask` opens a new stream."""
+    """Reads one task's log across reconnects, opening a new stream for each."""
 
     def __init__(self, ask: OpenLogStream, options: LogRequest) -> None:
         self._open_stream = ask

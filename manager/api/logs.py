@@ -62,38 +62,38 @@ class LogsApi(Endpoints):
         return await self._stream_logs(request, [require_object(self._context.view, Task, request.match_info["id"])])
 
     async def _stream_service_logs(
-        self, request: web.Request, services: list[Service], wanted: Callable[[Task], bool], *, framed: bool = False
+        self, request: web.Request, services: list[Service], belongs: Callable[[Task], bool], *, framed: bool = False
     ) -> web.StreamResponse:
         tasks = [task for service in services for task in self._context.view.find(Task, "service", service.id)]
         return await self._stream_logs(
-            request, [task for task in tasks if _has_log(task) and wanted(task)], wanted, framed=framed
+            request, [task for task in tasks if _has_log(task) and belongs(task)], belongs, framed=framed
         )
 
     async def _stream_logs(
         self,
         request: web.Request,
         tasks: list[Task],
-        later: Callable[[Task], bool] | None = None,
+        new_task_filter: Callable[[Task], bool] | None = None,
         *,
         framed: bool = False,
     ) -> web.StreamResponse:
-        wanted = _parse_log_options(request)
+        options = _parse_log_options(request)
         tty = not framed and any(_has_tty(self._context, task) for task in tasks)
-        kind = "application/vnd.docker.raw-stream" if tty else "application/vnd.docker.multiplexed-stream"
+        content_type = "application/vnd.docker.raw-stream" if tty else "application/vnd.docker.multiplexed-stream"
         timestamps = http.query_bool(request, "timestamps")
 
         async def frames() -> AsyncGenerator[bytes, None]:
-            merged = MergedTaskLogs(self._context, wanted, later if wanted.follow else None)
+            merged = MergedTaskLogs(self._context, options, new_task_filter if options.follow else None)
             async with aclosing(merged.lines(tasks)) as lines:
-                async for task, at, stream, line in lines:
-                    text = _line_prefix(task, at, timestamps, wanted.details) + line
+                async for task, timestamp, stream, line in lines:
+                    text = _line_prefix(task, timestamp, timestamps, options.details) + line
                     yield text if tty else bytes((stream, 0, 0, 0)) + len(text).to_bytes(4, "big") + text
 
-        return await http.stream_response(request, frames(), kind)
+        return await http.stream_response(request, frames(), content_type)
 
 
 class MergedTaskLogs:
-    """Merges the logs of several tasks in timestamp order. If `later` is given, new tasks that it accepts are added too."""
+    """Merges the logs of several tasks in timestamp order. If a filter for new tasks is given, those that it accepts are added too."""
 
     def __init__(self, context: Context, options: wire.LogRequest, later: Callable[[Task], bool] | None) -> None:
         self._context = context
@@ -133,17 +133,22 @@ class MergedTaskLogs:
             async for line in TaskLogReader(partial(self._context.dispatcher.logs, task), self._options).lines():
                 await self._merger.add(task.id, line[0], (task, *line))
         except ShoalError as error:
-            complaint = _error_line(task, error.message)
-            await self._merger.add(task.id, complaint[1], complaint)
+            error_line = _error_line(task, error.message)
+            await self._merger.add(task.id, error_line[1], error_line)
         self._merger.close(task.id)
 
     async def _watch_new_tasks(
-        self, group: asyncio.TaskGroup, events: AsyncIterator[Event], wants: Callable[[Task], bool]
+        self, group: asyncio.TaskGroup, events: AsyncIterator[Event], accepts: Callable[[Task], bool]
     ) -> None:
         async for event in events:
-            for changed in event.changes:
-                task = changed.after
-                if isinstance(task, Task) and task.id not in self._started_task_ids and _has_log(task) and wants(task):
+            for change in event.changes:
+                task = change.after
+                if (
+                    isinstance(task, Task)
+                    and task.id not in self._started_task_ids
+                    and _has_log(task)
+                    and accepts(task)
+                ):
                     self._start_reader(group, task)
 
 
@@ -182,9 +187,9 @@ def _parse_date(text: str) -> datetime | None:
     return parse_datetime(text) if text and text != "0" else None
 
 
-def _line_prefix(task: Task, at: datetime, timestamps: bool, details: bool) -> bytes:
+def _line_prefix(task: Task, logged_at: datetime, timestamps: bool, details: bool) -> bytes:
     """Return the line prefix: the timestamp, then the labels that identify the task, each followed by a space."""
-    text = at.strftime("%Y-%m-%dT%H:%M:%S.%f000Z ") if timestamps else ""
+    text = logged_at.strftime("%Y-%m-%dT%H:%M:%S.%f000Z ") if timestamps else ""
     if details:
         labels = {"node.id": task.node_id, "service.id": task.service_id, "task.id": task.id}
         text += ",".join(f"com.docker.swarm.{name}={value}" for name, value in labels.items()) + " "

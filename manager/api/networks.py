@@ -47,29 +47,27 @@ class NetworksApi(Endpoints):
         listed = (
             (inspect_network(n), _has_containers(view, n)) for n in view.all(Network) if not is_predefined_network(n)
         )
-        return http.json_response(
-            [shown for shown, used in listed if matches_network_filters(shown, filters, used=used)]
-        )
+        return http.json_response([info for info, used in listed if matches_network_filters(info, filters, used=used)])
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
         network = require_object(view, Network, request.match_info["id"])
         status = AddressAllocator(view, network).status()
-        shown = replace(inspect_network(network), peers=_peer_nodes(view, network) or UNSET, status=status)
+        info = replace(inspect_network(network), peers=_peer_nodes(view, network) or UNSET, status=status)
         if http.query_bool(request, "verbose"):
-            shown = replace(shown, services=_services_json(view, network))
-        return http.json_response(shown)
+            info = replace(info, services=_services_json(view, network))
+        return http.json_response(info)
 
     async def create(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, NetworkSpec)
+        spec = await http.read_json(request, NetworkSpec)
         id = object_id()
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            check_stack_prefix(view, Network, given.name)
-            if view.find(Network, "name", given.name.lower()):
-                raise Conflict(f"network with name {given.name} already exists", ("network", given.name))
-            check_network(view, given)
-            network = Network(id=id, spec=replace(given, scope="swarm"))
+            check_stack_prefix(view, Network, spec.name)
+            if view.find(Network, "name", spec.name.lower()):
+                raise Conflict(f"network with name {spec.name} already exists", ("network", spec.name))
+            check_network(view, spec)
+            network = Network(id=id, spec=replace(spec, scope="swarm"))
             # Allocate immediately if possible, so that the client sees the subnet.
             return [Put(allocation.allocate_network(view, network) or network)], None
 
@@ -93,8 +91,8 @@ class NetworksApi(Endpoints):
         filters = Filters.parse(request.query.get("filters"), PRUNE_FILTERS)
 
         def build(view: View) -> tuple[Sequence[Change], list[str]]:
-            gone = [n for n in view.all(Network) if n.spec.driver == "overlay" and _is_prunable(view, n, filters)]
-            return [Delete(network) for network in gone], [network.spec.name for network in gone]
+            pruned = [n for n in view.all(Network) if n.spec.driver == "overlay" and _is_prunable(view, n, filters)]
+            return [Delete(network) for network in pruned], [network.spec.name for network in pruned]
 
         return http.json_response({"NetworksDeleted": await self._context.transact(build)})
 
@@ -132,12 +130,12 @@ def inspect_network(network: Network) -> NetworkInspect:
 
 
 def _is_prunable(view: View, network: Network, filters: Filters) -> bool:
-    limits = map(parse_datetime, filters.values("until"))
+    cutoffs = map(parse_datetime, filters.values("until"))
     return (
         not network.spec.ingress
         and is_network_unused(view, network)
         and filters.matches_labels(network.spec.labels)
-        and all(network.created_at < limit for limit in limits)
+        and all(network.created_at < cutoff for cutoff in cutoffs)
     )
 
 
@@ -148,18 +146,18 @@ def _has_containers(view: View, network: Network) -> bool:
 def _peer_nodes(view: View, network: Network) -> list[PeerInfo]:
     """Return the nodes that have containers or a node address on the network."""
     tasks = (task.node_id for task in view.find(Task, "network", network.id) if not task.status.state.terminal)
-    guests = (node.id for node in view.find(Node, "network", network.id))
-    nodes = (view.get(Node, id) for id in dict.fromkeys((*tasks, *guests)))
+    attached = (node.id for node in view.find(Node, "network", network.id))
+    nodes = (view.get(Node, id) for id in dict.fromkeys((*tasks, *attached)))
     return [PeerInfo(name=node.description.hostname, ip=data_path_address(node)) for node in nodes if node]
 
 
 def _services_json(view: View, network: Network) -> dict[str, Any]:
     """Return the network's services and their tasks by service name, as in `docker network inspect --verbose`."""
-    found = (
+    built = (
         endpoints.build_endpoint(view, endpoints.endpoint_id(s.id, network.id))
         for s in view.find(Service, "network", network.id)
     )
-    return {endpoint.service_name: _service_json(view, endpoint) for endpoint in found if endpoint}
+    return {endpoint.service_name: _service_json(view, endpoint) for endpoint in built if endpoint}
 
 
 def _service_json(view: View, endpoint: ServiceEndpoint) -> dict[str, Any]:

@@ -43,9 +43,9 @@ class NodesApi(Endpoints):
         filters = Filters.parse(request.query.get("filters"), FILTERS)
         _check_filters(filters)
         view = self._context.view
-        told = node_network_errors(view)
+        errors = node_network_errors(view)
         nodes = [node for node in view.all(Node) if _matches_filters(node, filters)]
-        return http.json_response([serializers.node_json(node, told.get(node.id, "")) for node in nodes])
+        return http.json_response([serializers.node_json(node, errors.get(node.id, "")) for node in nodes])
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
@@ -54,13 +54,13 @@ class NodesApi(Endpoints):
 
     async def update(self, request: web.Request) -> web.Response:
         spec = await http.read_json(request, NodeSpec)
-        seen = http.required_query_int(request, "version")
+        version = http.required_query_int(request, "version")
         _check_node_spec(spec)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             node = self._find_node(view, request)
             # Nodes report status at any time, so only a spec change counts as a conflict.
-            if not node.respecified_at < seen <= node.version.index:
+            if not node.respecified_at < version <= node.version.index:
                 raise VersionConflict("update out of sequence", ("node", node.id))
             if node.spec.role == "manager" and spec.role == "worker":
                 check_demotion(view, node)
@@ -154,9 +154,9 @@ def check_demotion(view: View, node: Node) -> None:
 
 
 def _check_filters(filters: Filters) -> None:
-    for name, known in (("role", ("worker", "manager")), ("membership", ("accepted", "pending"))):
+    for name, allowed in (("role", ("worker", "manager")), ("membership", ("accepted", "pending"))):
         for value in filters.values(name):
-            if value not in known:
+            if value not in allowed:
                 raise InvalidArgument(f"Invalid {name} filter: '{value}'")
 
 

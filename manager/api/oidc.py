@@ -58,65 +58,71 @@ class OidcApi:
         return http.json_response(users_api.ProviderInfo(await self._provider.authorization_url(), name))
 
     async def sign_in(self, request: web.Request) -> web.Response:
-        asked = await http.read_json(request, users_api.SignInRequest)
+        body = await http.read_json(request, users_api.SignInRequest)
         if self._provider is None:
             raise Unavailable("this manager knows no provider: its shoald has no --oidc-issuer")
         check_managers_support(self._context.store.view(), TOKENS, "sign-in by a provider")
         async with self._request_slots:
-            person = await self._provider.redeem_code(asked.code, asked.verifier, asked.redirect, asked.nonce)
-        user = self._resolve_user(self._context.store.view(), person, object_id())
-        made, answer = await self._issue_session(user, asked, person)
+            identity = await self._provider.redeem_code(body.code, body.verifier, body.redirect, body.nonce)
+        user = self._resolve_user(self._context.store.view(), identity, object_id())
+        session, response = await self._issue_session(user, body, identity)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            known = self._resolve_user(view, person, user.id)
-            if known.id != user.id and asked.csr:
+            current = self._resolve_user(view, identity, user.id)
+            if current.id != user.id and body.csr:
                 raise Conflict("the same user has signed in somewhere else for the first time, too: try again")
-            sealed = self._seal_refresh_token(known, person)
-            return [Put(user_credentials.with_session(known, replace(made, refresh=sealed), datetime.now(UTC)))], None
+            sealed = self._seal_refresh_token(current, identity)
+            return [
+                Put(user_credentials.with_session(current, replace(session, refresh=sealed), datetime.now(UTC)))
+            ], None
 
         await self._context.transact(build)
-        log.info("signed in", user=user.spec.name, role=user.spec.role, by=made.kind)
-        return http.json_response(answer)
+        log.info("signed in", user=user.spec.name, role=user.spec.role, by=session.kind)
+        return http.json_response(response)
 
     async def _issue_session(
-        self, user: User, asked: users_api.SignInRequest, person: OidcIdentity
+        self, user: User, body: users_api.SignInRequest, identity: OidcIdentity
     ) -> tuple[Token, users_api.SignInResponse]:
         now, token, certificate = datetime.now(UTC), "", ""
-        if asked.csr:
+        if body.csr:
             cluster = cluster_with_ca(self._context.store.view())
             holder = Peer(user.id, users_api.USER_OU, cluster.id)
-            certificate = await issue_certificate(cluster, self._context.vault, asked.csr, holder, CERTIFICATE_LIFETIME)
+            certificate = await issue_certificate(cluster, self._context.vault, body.csr, holder, CERTIFICATE_LIFETIME)
             digest = users_api.credential_digest(parse_pem_bundle(certificate)[0])
         else:
             token = users_api.new_token()
             digest = users_api.credential_digest(token.encode())
-        kind = LOGIN if asked.csr else DASHBOARD
-        made = Token(digest=digest, until=now + user_credentials.SESSION_LIFETIME, used=now, kind=kind, created_at=now)
-        return made, users_api.SignInResponse(user.spec.name, token, certificate)
+        kind = LOGIN if body.csr else DASHBOARD
+        session = Token(
+            digest=digest, until=now + user_credentials.SESSION_LIFETIME, used=now, kind=kind, created_at=now
+        )
+        return session, users_api.SignInResponse(user.spec.name, token, certificate)
 
-    def _resolve_user(self, view: View, person: OidcIdentity, id: str) -> User:
+    def _resolve_user(self, view: View, identity: OidcIdentity, id: str) -> User:
         """Return the user record as it should be after sign-in. `id` is used for a first-time user. Raises Forbidden, Conflict."""
         assert self._provider is not None
-        rights = role_for_groups(self._group_grants, person.groups)
-        if rights is None:
-            listed = ", ".join(person.groups[:20]) or "none"
-            raise Forbidden(f"{person.name} may do nothing here: these groups have no role, by --oidc-groups: {listed}")
-        role, stacks = rights
+        access = role_for_groups(self._group_grants, identity.groups)
+        if access is None:
+            groups = ", ".join(identity.groups[:20]) or "none"
+            raise Forbidden(
+                f"{identity.name} may do nothing here: these groups have no role, by --oidc-groups: {groups}"
+            )
+        role, stacks = access
         for user in view.all(User):
-            if (user.issuer, user.subject) == (self._provider.issuer, person.subject):
+            if (user.issuer, user.subject) == (self._provider.issuer, identity.subject):
                 return replace(user, spec=replace(user.spec, role=role, stacks=stacks))
-        name = person.name.lower()
+        name = identity.name.lower()
         if not _USERNAME_PATTERN.fullmatch(name):
-            raise Forbidden(f"{person.name!r} cannot be a user's name: choose another claim by --oidc-name-claim")
+            raise Forbidden(f"{identity.name!r} cannot be a user's name: choose another claim by --oidc-name-claim")
         if view.find(User, "name", name):
             raise Conflict(
                 f"{name} is the name of another user here: an admin can remove that one, or choose another --oidc-name-claim"
             )
         spec = UserSpec(name=name, role=role, stacks=stacks)
-        return User(id=id, spec=spec, issuer=self._provider.issuer, subject=person.subject)
+        return User(id=id, spec=spec, issuer=self._provider.issuer, subject=identity.subject)
 
-    def _seal_refresh_token(self, user: User, person: OidcIdentity) -> bytes:
-        return self._context.vault.seal(user.id, person.refresh.encode()) if person.refresh else b""
+    def _seal_refresh_token(self, user: User, identity: OidcIdentity) -> bytes:
+        return self._context.vault.seal(user.id, identity.refresh.encode()) if identity.refresh else b""
 
     # -- session refresh
 
@@ -125,24 +131,24 @@ class OidcApi:
 
         Only the manager that commits the use contacts the provider, so each use causes one refresh.
         """
-        used = await http.read_json(request, users_api.CredentialUseReport)
+        report = await http.read_json(request, users_api.CredentialUseReport)
 
         def build(view: View) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
-            known = [(user, digests) for id, digests in used.shown.items() if (user := view.get(User, id))]
+            users = [(user, digests) for id, digests in report.shown.items() if (user := view.get(User, id))]
             changed = [
                 (user, user_credentials.record_credential_use(user, digests, datetime.now(UTC)))
-                for user, digests in known
+                for user, digests in users
             ]
             to_renew = [
-                (after, one)
+                (after, token)
                 for before, after in changed
-                for one in after.tokens
-                if one.refresh and one not in before.tokens
+                for token in after.tokens
+                if token.refresh and token not in before.tokens
             ]
             return [Put(after) for before, after in changed if after is not before], to_renew
 
-        found = await self._context.transact(build)
-        await asyncio.gather(*(self._refresh_session(user, one) for user, one in found))
+        sessions = await self._context.transact(build)
+        await asyncio.gather(*(self._refresh_session(user, token) for user, token in sessions))
         return http.empty_response()
 
     async def _refresh_session(self, user: User, session: Token) -> None:
@@ -152,38 +158,38 @@ class OidcApi:
         try:
             refresh = self._context.vault.unseal(user.id, session.refresh).decode()
             async with self._request_slots:
-                person = await self._provider.refresh_identity(refresh, user.subject)
+                identity = await self._provider.refresh_identity(refresh, user.subject)
             await self._context.transact(
-                lambda view: (self._extend_session(view, user.id, session.digest, person), None)
+                lambda view: (self._extend_session(view, user.id, session.digest, identity), None)
             )
         except (Unauthorized, Forbidden) as error:
             log.info("a session has ended", user=user.spec.name, reason=error.message)
-            everything = isinstance(error, Forbidden)
+            revoke_all = isinstance(error, Forbidden)
             await self._context.transact(
-                lambda view: (_revoke_sessions(view, user.id, session.digest, everything), None)
+                lambda view: (_revoke_sessions(view, user.id, session.digest, revoke_all), None)
             )
         except ShoalError as error:
             log.warning("a user's session is not renewed", user=user.spec.name, reason=error.message)
 
-    def _extend_session(self, view: View, id: str, digest: bytes, person: OidcIdentity) -> list[Change]:
+    def _extend_session(self, view: View, id: str, digest: bytes, identity: OidcIdentity) -> list[Change]:
         """Return the changes that extend a session and update the user's role. Raises Forbidden if the user no longer has a role."""
         if view.get(User, id) is None:
             return []
-        user, until = self._resolve_user(view, person, id), datetime.now(UTC) + user_credentials.SESSION_LIFETIME
-        sealed = self._seal_refresh_token(user, person)
-        tokens = [replace(one, until=until, refresh=sealed) if one.digest == digest else one for one in user.tokens]
+        user, until = self._resolve_user(view, identity, id), datetime.now(UTC) + user_credentials.SESSION_LIFETIME
+        sealed = self._seal_refresh_token(user, identity)
+        tokens = [replace(t, until=until, refresh=sealed) if t.digest == digest else t for t in user.tokens]
         return [Put(replace(user, tokens=tokens))]
 
 
-def _revoke_sessions(view: View, id: str, digest: bytes, everything: bool) -> list[Change]:
-    """Return the changes that revoke a session, or all of the user's sessions (`everything`) if the user no longer has a role."""
+def _revoke_sessions(view: View, id: str, digest: bytes, revoke_all: bool) -> list[Change]:
+    """Return the changes that revoke a session, or all of the user's sessions (`revoke_all`) if the user no longer has a role."""
     user = view.get(User, id)
     if user is None:
         return []
     return [
         Put(
             replace(user, tokens=[])
-            if everything
+            if revoke_all
             else user_credentials.revoke_credential(user, digest, datetime.now(UTC))
         )
     ]

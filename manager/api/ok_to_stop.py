@@ -34,32 +34,32 @@ class OkToStopApi(Endpoints):
         await self._context.store.barrier()
         view = self._context.view
         node = require_object(view, Node, request.match_info["id"])
-        known = ClusterState(view, votes=self._context.group.votes)
-        found = [finding for check in CHECKS for finding in check(known, node)]
+        state = ClusterState(view, votes=self._context.group.votes)
+        findings = [finding for check in CHECKS for finding in check(state, node)]
         return http.json_response(
-            StopImpact(node_id=node.id, node=node_name(node), state=node.status.state, findings=found)
+            StopImpact(node_id=node.id, node=node_name(node), state=node.status.state, findings=findings)
         )
 
 
-def check_quorum(known: ClusterState, node: Node) -> Iterator[Finding]:
-    managers = [other for other in known.view.all(Node) if other.manager_status is not None]
+def check_quorum(state: ClusterState, node: Node) -> Iterator[Finding]:
+    managers = [other for other in state.view.all(Node) if other.manager_status is not None]
     if node.manager_status is None:
         return
-    left = sum(_is_reachable(other) for other in managers if other.id != node.id)
-    if left < (len(managers) // 2 + 1 if known.votes else 1):
-        text = f"without it, {left or 'none'} of {len(managers)} managers can be reached: nothing can be changed until it is back"
-        few = "`shoal node promote` nodes until there are 3 managers"
-        step = few if len(managers) < 3 else "bring the other managers back first: `shoal doctor`"
-        yield Finding(level=ERROR, topic="quorum", text=text, next=step)
+    reachable = sum(_is_reachable(other) for other in managers if other.id != node.id)
+    if reachable < (len(managers) // 2 + 1 if state.votes else 1):
+        text = f"without it, {reachable or 'none'} of {len(managers)} managers can be reached: nothing can be changed until it is back"
+        promote = "`shoal node promote` nodes until there are 3 managers"
+        hint = promote if len(managers) < 3 else "bring the other managers back first: `shoal doctor`"
+        yield Finding(level=ERROR, topic="quorum", text=text, next=hint)
 
 
 def _is_reachable(node: Node) -> bool:
     return node.manager_status is not None and node.manager_status.reachability == "reachable"
 
 
-def check_services(known: ClusterState, node: Node) -> Iterator[Finding]:
+def check_services(state: ClusterState, node: Node) -> Iterator[Finding]:
     """Report services that run only on this node, and jobs that would have to restart."""
-    view = known.view
+    view = state.view
     running = {task.service_id: task for task in view.find(Task, "node", node.id) if _is_running(task)}
     loads = NodeLoadCache().node_loads(view) if running else []
     for id, task in running.items():
@@ -68,11 +68,11 @@ def check_services(known: ClusterState, node: Node) -> Iterator[Finding]:
             yield _service_finding(view, service, task, node, [load for load in loads if load.node.id != node.id])
 
 
-def check_ordered_services(known: ClusterState, node: Node) -> Iterator[Finding]:
+def check_ordered_services(state: ClusterState, node: Node) -> Iterator[Finding]:
     """Report `one_by_one` services that already have an unhealthy replica: a database may not survive losing a second one."""
-    for task in filter(_is_running, known.view.find(Task, "node", node.id)):
-        service = known.view.get(Service, task.service_id)
-        if service and (other := find_unhealthy_peer(known.view, service, task.slot)):
+    for task in filter(_is_running, state.view.find(Task, "node", node.id)):
+        service = state.view.get(Service, task.service_id)
+        if service and (other := find_unhealthy_peer(state.view, service, task.slot)):
             name = service.spec.name
             text = f"{name}.{task.slot} runs there, and {name}.{other.slot} is not healthy: both would be missing"
             yield Finding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}` says why")
@@ -88,40 +88,40 @@ def _runs_elsewhere(view: View, service: Service, node: Node) -> bool:
 
 
 def _service_finding(view: View, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> Finding:
-    name, quiet = service.spec.name, "choose a moment when nobody needs it"
-    verdicts = FilterPipeline(task_filters(task, service.spec.task_template), filterfalse(is_schedulable, loads))
+    name, off_peak = service.spec.name, "choose a moment when nobody needs it"
+    pipeline = FilterPipeline(task_filters(task, service.spec.task_template), filterfalse(is_schedulable, loads))
     text = (
         f"service {name} runs nowhere else" if not is_job(service) else f"job {name} runs there, and would begin again"
     )
     if volumes := sorted(_single_copy_volumes(view, service, task, node)):
         text += f", and its data is only there: volume {', '.join(volumes)}"
-        step = f"{quiet}, or `shoal volume move {volumes[0]} NODE` before"
+        hint = f"{off_peak}, or `shoal volume move {volumes[0]} NODE` before"
     elif is_job(service):
-        step = f"wait until it is complete: `shoal service ps {name}`"
-    elif any(verdicts.fits(load) for load in loads if is_schedulable(load)):
-        step = f"`shoal node update --availability drain {unique_node_name(view, node)}` moves it"
+        hint = f"wait until it is complete: `shoal service ps {name}`"
+    elif any(pipeline.fits(load) for load in loads if is_schedulable(load)):
+        hint = f"`shoal node update --availability drain {unique_node_name(view, node)}` moves it"
     else:
-        text += f", and no other node takes it: {verdicts.reason}" if loads else ""
-        step = quiet
-    return Finding(level=WARNING, topic="services", text=text, next=step)
+        text += f", and no other node takes it: {pipeline.reason}" if loads else ""
+        hint = off_peak
+    return Finding(level=WARNING, topic="services", text=text, next=hint)
 
 
 def _single_copy_volumes(view: View, service: Service, task: Task, node: Node) -> set[str]:
     """Return the task's volumes that are not replicated and exist on no other node."""
     names = local_volume_names(task, service.spec.task_template)
-    local = {name for name in names if not ((home := find_placement(view, name)) and has_replica(view, home))}
+    local = {name for name in names if not ((placement := find_placement(view, name)) and has_replica(view, placement))}
     elsewhere = (other.description.volumes or () for other in view.all(Node) if other.id != node.id)
     return local.intersection(node.description.volumes or local).difference(*elsewhere)
 
 
-def check_registry_blobs(known: ClusterState, node: Node) -> Iterator[Finding]:
+def check_registry_blobs(state: ClusterState, node: Node) -> Iterator[Finding]:
     """Report registry blobs that only this node stores."""
-    if known.view.count(Node) > 1 and (
-        alone := sum(content.holders == [node.id] for content in known.view.find(RegistryContent, "node", node.id))
+    if state.view.count(Node) > 1 and (
+        count := sum(content.holders == [node.id] for content in state.view.find(RegistryContent, "node", node.id))
     ):
-        text = f"blobs of the cluster's registry that are only there: {alone}. Images that need them cannot be pulled"
-        step = "wait until others have them: `shoal registry df` shows which nodes wait"
-        yield Finding(level=WARNING, topic="registry", text=text, next=step)
+        text = f"blobs of the cluster's registry that are only there: {count}. Images that need them cannot be pulled"
+        hint = "wait until others have them: `shoal registry df` shows which nodes wait"
+        yield Finding(level=WARNING, topic="registry", text=text, next=hint)
 
 
 CHECKS: tuple[Check, ...] = (check_quorum, check_services, check_ordered_services, check_registry_blobs)

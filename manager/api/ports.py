@@ -20,11 +20,14 @@ _PROC_NET_DIR = Path("/proc/self/net")
 
 async def local_port_owners(request: web.Request) -> dict[str, str]:
     """Map each port in use ("8080/tcp") to its owner: a process, a container or the registry."""
-    programs = await asyncio.to_thread(lambda: [*listening_tcp_ports(_PROC_NET_DIR)])
-    told = used_ports.parse_used_ports(request.headers)
+    listening = await asyncio.to_thread(lambda: [*listening_tcp_ports(_PROC_NET_DIR)])
+    owners = used_ports.parse_used_ports(request.headers)
     if caller.current().role == DEPLOY:
-        told = {port: REDACTED_PORT_OWNER if used_ports.is_container_owner(who) else who for port, who in told.items()}
-    return {**dict.fromkeys(programs, UNKNOWN_HOLDER), **told}
+        owners = {
+            port: REDACTED_PORT_OWNER if used_ports.is_container_owner(owner) else owner
+            for port, owner in owners.items()
+        }
+    return {**dict.fromkeys(listening, UNKNOWN_HOLDER), **owners}
 
 
 def listening_tcp_ports(tables: Path) -> Iterator[str]:

@@ -21,35 +21,35 @@ _Services = Iterable[Service]
 
 def matching_service_ids(view: View, filters: Filters) -> Collection[str] | None:
     """Return the IDs of services that match at least one value of every such filter, or None if no such filter is set."""
-    found = [
+    id_sets = [
         {service.id for text in filters.values(name) for service in find(view, text)}
         for name, find in FILTERS.items()
         if name in filters
     ]
-    return set.intersection(*found) if found else None
+    return set.intersection(*id_sets) if id_sets else None
 
 
 def _filter_by_secret(view: View, text: str) -> _Services:
-    known = find_object(view, Secret, text)
+    secret = find_object(view, Secret, text)
     return (
-        (s for s in view.find(Service, "held", known.id) if service_uses_file(view, s, "secret", known.id))
-        if known
+        (s for s in view.find(Service, "held", secret.id) if service_uses_file(view, s, "secret", secret.id))
+        if secret
         else ()
     )
 
 
 def _filter_by_config(view: View, text: str) -> _Services:
-    known = find_object(view, Config, text)
+    config = find_object(view, Config, text)
     return (
-        (s for s in view.find(Service, "held", known.id) if service_uses_file(view, s, "config", known.id))
-        if known
+        (s for s in view.find(Service, "held", config.id) if service_uses_file(view, s, "config", config.id))
+        if config
         else ()
     )
 
 
 def _filter_by_network(view: View, text: str) -> _Services:
-    known = find_object(view, Network, text)
-    return view.find(Service, "network", known.id) if known else ()
+    network = find_object(view, Network, text)
+    return view.find(Service, "network", network.id) if network else ()
 
 
 def _filter_by_volume(view: View, text: str) -> _Services:
@@ -63,20 +63,22 @@ def _filter_by_port(view: View, text: str) -> _Services:
         first, last = port_range(numbers, text)
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
-    wanted = {f"{number}/{protocol or 'tcp'}" for number in range(first, last + 1)}
+    ports = {f"{number}/{protocol or 'tcp'}" for number in range(first, last + 1)}
     for service in view.all(Service):
-        if wanted.intersection(map(port_key, (*service.endpoint.ports, *host_ports(service.spec)))):
+        if ports.intersection(map(port_key, (*service.endpoint.ports, *host_ports(service.spec)))):
             yield service
 
 
 def _filter_by_image(view: View, text: str) -> _Services:
     """Yield the services whose image matches by digest or by tag ("latest" by default)."""
-    wanted = parse_reference(text).with_default_tag()
+    target = parse_reference(text).with_default_tag()
     for service in view.all(Service):
         container = service.spec.task_template.container_spec
         if container and container.image:
-            has = parse_reference(container.image).with_default_tag()
-            if has.name == wanted.name and (has.digest == wanted.digest if wanted.digest else has.tag == wanted.tag):
+            image = parse_reference(container.image).with_default_tag()
+            if image.name == target.name and (
+                image.digest == target.digest if target.digest else image.tag == target.tag
+            ):
                 yield service
 
 

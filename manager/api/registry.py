@@ -45,31 +45,31 @@ class RegistryApi(Endpoints):
         }
         writes: dict[str, tuple[type[Any], Callable[[View, Any], tuple[Sequence[Change], Any]]]] = {
             registry_api.PUT_MANIFEST: (registry_api.PutManifest, mutations.put_manifest),
-            registry_api.PUT_BLOB: (registry_api.PutBlob, lambda view, given: (mutations.put_blob(view, given), None)),
+            registry_api.PUT_BLOB: (registry_api.PutBlob, lambda view, body: (mutations.put_blob(view, body), None)),
             registry_api.MOUNT: (registry_api.MountBlob, mutations.mount_blob),
             registry_api.DELETE: (registry_api.DeleteRequest, mutations.delete_reference),
             registry_api.REPORT_HELD: (
                 registry_api.HeldContent,
-                lambda view, given: (mutations.record_fetched_blobs(view, given), None),
+                lambda view, body: (mutations.record_fetched_blobs(view, body), None),
             ),
             registry_api.COLLECT: (registry_api.CollectGarbage, garbage_collection.collect_garbage),
             registry_api.CONFIGURE: (registry_api.ConfigureRequest, _configure_registry),
         }
         return [
-            *(web.post(path, self._read_handler(*how)) for path, how in reads.items()),
-            *(web.post(path, self._write_handler(*how)) for path, how in writes.items()),
+            *(web.post(path, self._read_handler(*entry)) for path, entry in reads.items()),
+            *(web.post(path, self._write_handler(*entry)) for path, entry in writes.items()),
         ]
 
     def _read_handler(
         self, kind: type[Q], find: Callable[[View, Q], msgspec.Struct]
     ) -> Callable[..., Awaitable[web.Response]]:
         async def handle(request: web.Request) -> web.Response:
-            asked = await http.read_json(request, kind)
-            _check_sender_node(request, asked)
+            body = await http.read_json(request, kind)
+            _check_sender_node(request, body)
             with suppress(Unavailable, TimeoutError):
                 async with asyncio.timeout(READ_BARRIER_TIMEOUT):
                     await self._context.store.barrier()
-            return http.json_response(find(self._context.view, asked))
+            return http.json_response(find(self._context.view, body))
 
         return handle
 
@@ -77,55 +77,55 @@ class RegistryApi(Endpoints):
         self, kind: type[Q], build: Callable[[View, Q], tuple[Sequence[Change], Any]]
     ) -> Callable[..., Awaitable[web.Response]]:
         async def handle(request: web.Request) -> web.Response:
-            given = await http.read_json(request, kind)
-            _check_sender_node(request, given)
+            body = await http.read_json(request, kind)
+            _check_sender_node(request, body)
             await self._context.store.barrier()
-            managing = is_manager_request(request, self._context.view)
+            from_manager = is_manager_request(request, self._context.view)
 
             def authorize_and_build(view: View) -> tuple[Sequence[Change], Any]:
-                if isinstance(given, registry_api.PutManifest) and not managing:
-                    mutations.check_tag_ownership(view, given)
-                return build(view_for_caller(view, caller.current()), given)
+                if isinstance(body, registry_api.PutManifest) and not from_manager:
+                    mutations.check_tag_ownership(view, body)
+                return build(view_for_caller(view, caller.current()), body)
 
             return http.json_response(await self._context.transact(authorize_and_build))
 
         return handle
 
-    def _find_sources(self, view: View, asked: registry_api.FindSources) -> registry_api.Sources:
-        content = view.get(RegistryContent, asked.digest)
+    def _find_sources(self, view: View, body: registry_api.FindSources) -> registry_api.Sources:
+        content = view.get(RegistryContent, body.digest)
         sharing = self._context.dispatcher.sharing
-        holders = [id for id in content.holders if id != asked.node_id] if content is not None else []
-        found = [sharing.grant_source(id, asked.node_id, asked.digest) for id in holders]
-        return registry_api.Sources(sources=[source for source in found if source.address])
+        holders = [id for id in content.holders if id != body.node_id] if content is not None else []
+        sources = [sharing.grant_source(id, body.node_id, body.digest) for id in holders]
+        return registry_api.Sources(sources=[source for source in sources if source.address])
 
 
-def _check_sender_node(request: web.Request, asked: registry_api.Message) -> None:
+def _check_sender_node(request: web.Request, body: registry_api.Message) -> None:
     if isinstance(
-        asked, (registry_api.PutBlob, registry_api.PutManifest, registry_api.HeldContent, registry_api.FindSources)
+        body, (registry_api.PutBlob, registry_api.PutManifest, registry_api.HeldContent, registry_api.FindSources)
     ):
-        check_node_identity(request, asked.node_id)
+        check_node_identity(request, body.node_id)
 
 
-def _pending_replication(view: View, asked: registry_api.CheckReplication) -> registry_api.ReplicationStatus:
-    contents = [view.get(RegistryContent, digest) for digest in asked.digests]
+def _pending_replication(view: View, body: registry_api.CheckReplication) -> registry_api.ReplicationStatus:
+    contents = [view.get(RegistryContent, digest) for digest in body.digests]
     return registry_api.ReplicationStatus(
         waiting=[c.id for c in contents if c is not None and not replication.is_fully_replicated(view, c)]
     )
 
 
-def _configure_registry(view: View, given: registry_api.ConfigureRequest) -> tuple[Sequence[Change], None]:
+def _configure_registry(view: View, body: registry_api.ConfigureRequest) -> tuple[Sequence[Change], None]:
     cluster = next(iter(view.all(Cluster)))
     config = cluster.registry
-    if given.copies is not None:
-        if not 1 <= given.copies <= MAX_BLOB_REPLICAS:
-            raise InvalidArgument(f"{given.copies} copies of each blob are not possible: 1 to {MAX_BLOB_REPLICAS} are")
-        config = replace(config, copies=given.copies)
-    if given.patience is not None:
-        if given.patience < 0:
+    if body.copies is not None:
+        if not 1 <= body.copies <= MAX_BLOB_REPLICAS:
+            raise InvalidArgument(f"{body.copies} copies of each blob are not possible: 1 to {MAX_BLOB_REPLICAS} are")
+        config = replace(config, copies=body.copies)
+    if body.patience is not None:
+        if body.patience < 0:
             raise InvalidArgument(
                 "the time after which copies on a node that is down are replaced is a number of seconds, 0 or more"
             )
-        config = replace(config, patience=given.patience)
+        config = replace(config, patience=body.patience)
     return [Put(replace(cluster, registry=config))] if config != cluster.registry else [], None
 
 
@@ -162,12 +162,12 @@ def _repository_usage(view: View, name: str) -> registry_api.RepositoryUsage:
 
 
 def _node_usage(view: View, node: Node) -> registry_api.NodeUsage:
-    concerned = view.find(RegistryContent, "node", node.id)
-    held = [content for content in concerned if node.id in content.holders]
+    assigned = view.find(RegistryContent, "node", node.id)
+    held = [content for content in assigned if node.id in content.holders]
     return registry_api.NodeUsage(
         id=node.id,
         hostname=node.description.hostname,
         blobs=len(held),
         size=sum(content.size for content in held),
-        waiting=len(concerned) - len(held),
+        waiting=len(assigned) - len(held),
     )

@@ -39,7 +39,7 @@ from manager.api.web import WebRoutesApi
 
 def routes(context: Context) -> list[web.RouteDef]:
     """Return the routes served to the local node on the UNIX socket."""
-    parts = (
+    apis = (
         SwarmApi,
         NodesApi,
         ServicesApi,
@@ -73,10 +73,10 @@ def routes(context: Context) -> list[web.RouteDef]:
         BackupTargetsApi,
         RebalanceApi,
     )
-    return [route for part in parts for route in part(context).routes()]
+    return [route for api in apis for route in api(context).routes()]
 
 
 def peer_routes(context: Context) -> list[web.RouteDef]:
     """Return the routes served to other nodes on the TLS port."""
-    parts = (AttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, VolumeReferencesApi)
-    return [route for part in parts for route in part(context).routes()]
+    apis = (AttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, VolumeReferencesApi)
+    return [route for api in apis for route in api(context).routes()]

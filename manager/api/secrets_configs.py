@@ -48,78 +48,78 @@ class _FileApi(Endpoints, Generic[F]):
 
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), FILTERS)
-        found = [object for object in self._context.view.all(self.kind) if _matches_filters(object, filters)]
-        return http.json_response([_file_json(object) for object in found])
+        matches = [object for object in self._context.view.all(self.kind) if _matches_filters(object, filters)]
+        return http.json_response([_file_json(object) for object in matches])
 
     async def inspect(self, request: web.Request) -> web.Response:
         return http.json_response(_file_json(require_object(self._context.view, self.kind, request.match_info["id"])))
 
     async def create(self, request: web.Request) -> web.Response:
-        made = self._new_object(object_id(), await http.read_json(request, self.spec))
+        created = self._new_object(object_id(), await http.read_json(request, self.spec))
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            name = made.spec.name
+            name = created.spec.name
             check_stack_prefix(view, self.kind, name)
             if view.find(self.kind, "name", name.lower()):
                 text = f"name conflicts with an existing object: {self.what} {name} already exists"
                 raise Conflict(text, (self.what, name))
-            return [Put(made)], None
+            return [Put(created)], None
 
         await self._context.transact(build)
-        return http.json_response({"ID": made.id}, 201)
+        return http.json_response({"ID": created.id}, 201)
 
     async def update(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, self.spec)
-        seen = http.required_query_int(request, "version")
+        spec = await http.read_json(request, self.spec)
+        version = http.required_query_int(request, "version")
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            known = require_object(view, self.kind, request.match_info["id"])
-            if known.version.index != seen:
-                raise VersionConflict("update out of sequence", (self.what, known.id))
-            if replace(given, labels=known.spec.labels, data=self._stored_data(known, given.data)) != known.spec:
+            current = require_object(view, self.kind, request.match_info["id"])
+            if current.version.index != version:
+                raise VersionConflict("update out of sequence", (self.what, current.id))
+            if replace(spec, labels=current.spec.labels, data=self._stored_data(current, spec.data)) != current.spec:
                 raise InvalidArgument(
                     f"only updates to Labels are allowed: nothing else of a {self.what} can be changed"
                 )
-            return [Put(replace(known, spec=replace(known.spec, labels=given.labels)))], None
+            return [Put(replace(current, spec=replace(current.spec, labels=spec.labels)))], None
 
         return await self._commit_and_respond(build, 200)
 
     async def remove(self, request: web.Request) -> web.Response:
         def build(view: View) -> tuple[Sequence[Change], None]:
-            known = require_object(view, self.kind, request.match_info["id"])
-            check_file_unused(view, self.what, known.spec.name, known.id)
-            return [Delete(known)], None
+            current = require_object(view, self.kind, request.match_info["id"])
+            check_file_unused(view, self.what, current.spec.name, current.id)
+            return [Delete(current)], None
 
         return await self._commit_and_respond(build)
 
     @abstractmethod
-    def _new_object(self, id: str, given: Any) -> F:
+    def _new_object(self, id: str, spec: Any) -> F:
         """Validate the spec and return a new object. Raises InvalidArgument."""
 
-    def _stored_data(self, known: F, data: bytes) -> bytes:
+    def _stored_data(self, current: F, data: bytes) -> bytes:
         """Return `data` as it would be stored. An update may omit the data."""
-        return data or known.spec.data
+        return data or current.spec.data
 
 
 class SecretsApi(_FileApi[Secret]):
     what, kind, spec = "secret", Secret, SecretSpec
 
-    def _new_object(self, id: str, given: SecretSpec) -> Secret:
-        check_secret(given)
-        return Secret(id=id, spec=replace(given, data=self._context.vault.seal(id, given.data)))
+    def _new_object(self, id: str, spec: SecretSpec) -> Secret:
+        check_secret(spec)
+        return Secret(id=id, spec=replace(spec, data=self._context.vault.seal(id, spec.data)))
 
-    def _stored_data(self, known: Secret, data: bytes) -> bytes:
-        if data and data != self._context.vault.unseal_secret(known).spec.data:
+    def _stored_data(self, current: Secret, data: bytes) -> bytes:
+        if data and data != self._context.vault.unseal_secret(current).spec.data:
             raise InvalidArgument("only updates to Labels are allowed: the data of a secret cannot be changed")
-        return known.spec.data
+        return current.spec.data
 
 
 class ConfigsApi(_FileApi[Config]):
     what, kind, spec = "config", Config, ConfigSpec
 
-    def _new_object(self, id: str, given: ConfigSpec) -> Config:
-        check_config(given)
-        return Config(id=id, spec=given)
+    def _new_object(self, id: str, spec: ConfigSpec) -> Config:
+        check_config(spec)
+        return Config(id=id, spec=spec)
 
 
 def _file_json(object: Secret | Config) -> dict[str, Any]:

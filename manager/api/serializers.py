@@ -19,9 +19,9 @@ Json = dict[str, Any]
 
 
 def to_json(value: Any) -> Json:
-    found = msgspec.to_builtins(value)
-    assert isinstance(found, dict)
-    return found
+    raw = msgspec.to_builtins(value)
+    assert isinstance(raw, dict)
+    return raw
 
 
 def object_json(object: Any) -> Json:
@@ -31,15 +31,15 @@ def object_json(object: Any) -> Json:
     return raw
 
 
-def service_json(object: Service, *, defaults: bool = False, waits: str = "", urls: Sequence[str] = ()) -> Json:
+def service_json(service: Service, *, defaults: bool = False, waits: str = "", urls: Sequence[str] = ()) -> Json:
     """Serialize a service. `waits` is what its update is waiting for, and `urls` are the URLs of its routes."""
-    raw = to_json(replace(object, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
+    raw = to_json(replace(service, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
     if waits and "UpdateStatus" in raw:
         raw["UpdateStatus"]["Message"] = waits
-    raw["Spec"] = service_spec_json(object.spec, defaults=defaults)
-    if object.previous_spec is not None:
-        raw["PreviousSpec"] = service_spec_json(object.previous_spec)
-    raw["Endpoint"] = _endpoint_json(raw.get("Endpoint", {}), object)
+    raw["Spec"] = service_spec_json(service.spec, defaults=defaults)
+    if service.previous_spec is not None:
+        raw["PreviousSpec"] = service_spec_json(service.previous_spec)
+    raw["Endpoint"] = _endpoint_json(raw.get("Endpoint", {}), service)
     return {**raw, "URLs": urls} if urls else raw
 
 
@@ -88,9 +88,9 @@ def task_spec_json(spec: TaskSpec, *, defaults: bool = False) -> Json:
 _PLACEHOLDER_TASK_SPEC = TaskSpec(container_spec=ContainerSpec())
 
 
-def task_json(view: View, object: Task) -> Json:
+def task_json(view: View, task: Task) -> Json:
     """Serialize a task with its spec and networks, as in GET /tasks/{id}."""
-    full = resolve_task(view, object)
+    full = resolve_task(view, task)
     attachments = [_attachment_json(view, attachment) for attachment in full.networks_attachments]
     raw = to_json(
         replace(
@@ -106,28 +106,28 @@ def task_json(view: View, object: Task) -> Json:
     )
     raw.pop("SpecVersion", None)
     raw["Spec"] = task_spec_json(full.spec or _PLACEHOLDER_TASK_SPEC)
-    if object.job_iteration is not None and object.slot:
-        raw["Slot"] = object.slot - 1  # clients number a job's slots from 0
+    if task.job_iteration is not None and task.slot:
+        raw["Slot"] = task.slot - 1  # clients number a job's slots from 0
     raw.setdefault("Labels", {})
-    raw["DesiredState"] = object.desired_state.value
-    raw["Status"] = _task_status_json(view, object)
+    raw["DesiredState"] = task.desired_state.value
+    raw["Status"] = _task_status_json(view, task)
     if attachments:
         raw["NetworksAttachments"] = attachments
-    if object.assigned_generic_resources:
+    if task.assigned_generic_resources:
         raw["GenericResources"] = raw.pop("AssignedGenericResources")
     return raw
 
 
-def node_json(object: Node, trouble: str = "") -> Json:
-    """Serialize a node. `trouble` is appended to its status message."""
-    inner = {"instance": "", "manages": False, "demoted_at": EPOCH, "certified_until": EPOCH, "respecified_at": 0}
-    raw = to_json(replace(object, guests=[], attachments=[], **inner))
-    raw["Spec"] = to_json(object.spec)
-    if not object.spec.name:
+def node_json(node: Node, error: str = "") -> Json:
+    """Serialize a node. `error` is appended to its status message."""
+    internal = {"instance": "", "manages": False, "demoted_at": EPOCH, "certified_until": EPOCH, "respecified_at": 0}
+    raw = to_json(replace(node, guests=[], attachments=[], **internal))
+    raw["Spec"] = to_json(node.spec)
+    if not node.spec.name:
         raw["Spec"].pop("Name", None)
     raw["Description"] = _description_json(raw.get("Description", {}))
-    raw["Status"] = {"State": object.status.state} | raw.get("Status", {})
-    if message := "; ".join(filter(None, (object.status.message, trouble))):
+    raw["Status"] = {"State": node.status.state} | raw.get("Status", {})
+    if message := "; ".join(filter(None, (node.status.message, error))):
         raw["Status"]["Message"] = message
     return raw
 
@@ -184,14 +184,14 @@ def swarm_network_json(network: Network) -> Json:
     }
 
 
-def _endpoint_json(raw: Json, object: Service) -> Json:
+def _endpoint_json(raw: Json, service: Service) -> Json:
     spec = raw.get("Spec", {})
     spec.setdefault("Mode", "vip")
     _set_port_defaults(spec)
     _set_port_defaults(raw)
-    if not object.endpoint.virtual_ips:
+    if not service.endpoint.virtual_ips:
         raw.pop("VirtualIPs", None)
-    if not object.endpoint.ports:
+    if not service.endpoint.ports:
         raw.pop("Ports", None)
     return raw | {"Spec": spec}
 

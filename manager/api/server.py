@@ -54,15 +54,15 @@ async def authorize_caller(request: web.Request, handler: http.Handler) -> web.S
 
     Requests that the node itself makes on a user's behalf are not restricted. Raises Forbidden.
     """
-    asker = caller.caller_from_headers(request.headers)
-    caller.set_caller(asker)
+    user = caller.caller_from_headers(request.headers)
+    caller.set_caller(user)
     audit.set_audit_action(f"{request.method} {request.path}")
     if FORWARDED_HEADER not in request.headers:
         return await handler(request)
     resource = request.match_info.route.resource
     if resource is not None:
-        route_policy.check_route_access(asker, request.method, resource.canonical)
-    return await redact_response(await handler(request), asker)
+        route_policy.check_route_access(user, request.method, resource.canonical)
+    return await redact_response(await handler(request), user)
 
 
 @asynccontextmanager
@@ -106,8 +106,8 @@ async def serve_peers(app: web.Application, listen: str, tls: Tls) -> AsyncItera
             raise Unavailable(f"cannot listen on {listen} for the cluster's other nodes: {reason}") from None
         async with serve_tls(runner, socket, tls.server), asyncio.TaskGroup() as group:
             log.info("serving nodes", address=listen)
-            watching = group.create_task(app[_GUARD].run(), name="guard")
+            guard_task = group.create_task(app[_GUARD].run(), name="guard")
             yield
-            watching.cancel()
+            guard_task.cancel()
     finally:
         await http.shutdown_server(runner)

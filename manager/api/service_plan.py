@@ -29,14 +29,14 @@ class ServicePlanApi(Endpoints):
 
     async def plan(self, request: web.Request) -> web.Response:
         """Accept the same request as an update and return its plan without applying it."""
-        given, back = await http.read_json(request, ServiceSpec), bool(request.query.get("rollback"))
+        body, rollback = await http.read_json(request, ServiceSpec), bool(request.query.get("rollback"))
 
         def build(view: View) -> tuple[Sequence[Change], Plan]:
             service = require_object(view, Service, request.match_info["id"])
-            spec = merge_client_spec(view, service.spec, given, request.headers.get("User-Agent", ""))
-            if not back:
+            spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
+            if not rollback:
                 check_manual_scaling(service, spec, service.version.index)
-            changed = roll_back_service(view, service) if back else admit_service_update(view, service, spec)
+            changed = roll_back_service(view, service) if rollback else admit_service_update(view, service, spec)
             changes: list[Change] = [Put(changed)]
             authorize_changes(view, changes, caller.current())
             step = plan_service_update(view, service, changed)

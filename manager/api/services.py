@@ -50,59 +50,59 @@ class ServicesApi(Endpoints):
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), FILTERS)
         view = self._context.view
-        users, status = reference_filters.matching_service_ids(view, filters), http.query_bool(request, "status")
-        wanted = (s for s in view.all(Service) if _matches_filters(s, filters) and (users is None or s.id in users))
-        return http.json_response([_list_entry_json(view, service, status=status) for service in wanted])
+        ids, status = reference_filters.matching_service_ids(view, filters), http.query_bool(request, "status")
+        matches = (s for s in view.all(Service) if _matches_filters(s, filters) and (ids is None or s.id in ids))
+        return http.json_response([_list_entry_json(view, service, status=status) for service in matches])
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
         service = require_object(view, Service, request.match_info["id"])
         defaults = http.query_bool(request, "insertDefaults")
-        waits, there = describe_service_wait(view, service), service_urls(view, service)
-        shown = serializers.service_json(service, defaults=defaults, waits=waits, urls=there)
+        waits, urls = describe_service_wait(view, service), service_urls(view, service)
+        raw = serializers.service_json(service, defaults=defaults, waits=waits, urls=urls)
         return http.json_response(
-            shown | _explanation_json(view, service) if http.query_bool(request, "explain") else shown
+            raw | _explanation_json(view, service) if http.query_bool(request, "explain") else raw
         )
 
     async def create(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, ServiceSpec)
+        body = await http.read_json(request, ServiceSpec)
         id = object_id()
-        account = registry_auth.credentials_for_create(self._context.vault, id, given, request)
+        credentials = registry_auth.credentials_for_create(self._context.vault, id, body, request)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            spec = given if given.name else replace(given, name=_generate_name(view))
+            spec = body if body.name else replace(body, name=_generate_name(view))
             view, spec, network = with_default_network(view, spec)
-            return [*network, Put(replace(admit_new_service(view, id, spec), account=account))], None
+            return [*network, Put(replace(admit_new_service(view, id, spec), account=credentials))], None
 
-        warnings = await _spec_warnings(self._context, request, given)
+        warnings = await _spec_warnings(self._context, request, body)
         await self._context.transact(build)
         return http.json_response({"ID": id, "Warnings": warnings or None}, 201)
 
     async def update(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, ServiceSpec)
-        seen = http.required_query_int(request, "version")
-        back = request.query.get("rollback", "")
-        if back not in ("", "previous"):
-            raise InvalidArgument(f"unrecognized rollback option {back}")
+        body = await http.read_json(request, ServiceSpec)
+        version = http.required_query_int(request, "version")
+        rollback = request.query.get("rollback", "")
+        if rollback not in ("", "previous"):
+            raise InvalidArgument(f"unrecognized rollback option {rollback}")
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             service = require_object(view, Service, request.match_info["id"])
-            if not service.respecified_at < seen <= service.version.index:
+            if not service.respecified_at < version <= service.version.index:
                 raise VersionConflict("update out of sequence", ("service", service.id))
-            account, before = registry_auth.credentials_for_update(
-                self._context.vault, service, given, request, back=bool(back)
+            auth, old_auth = registry_auth.credentials_for_update(
+                self._context.vault, service, body, request, back=bool(rollback)
             )
-            if back:
-                return [Put(replace(roll_back_service(view, service), account=account, previous_account=before))], None
-            spec = merge_client_spec(view, service.spec, given, request.headers.get("User-Agent", ""))
-            check_manual_scaling(service, spec, seen)
+            if rollback:
+                return [Put(replace(roll_back_service(view, service), account=auth, previous_account=old_auth))], None
+            spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
+            check_manual_scaling(service, spec, version)
             view, spec, network = with_default_network(view, spec, service.spec)
             return [
                 *network,
-                Put(replace(admit_service_update(view, service, spec), account=account, previous_account=before)),
+                Put(replace(admit_service_update(view, service, spec), account=auth, previous_account=old_auth)),
             ], None
 
-        warnings = await _spec_warnings(self._context, request, given)
+        warnings = await _spec_warnings(self._context, request, body)
         await self._context.transact(build)
         return http.json_response({"Warnings": warnings or None})
 
@@ -119,11 +119,11 @@ class ServicesApi(Endpoints):
 
 
 async def _spec_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
-    taken = await _port_conflict_warnings(context, request, spec)
+    conflicts = await _port_conflict_warnings(context, request, spec)
     return [
         *http.unknown_field_warnings(request),
         *preference_warnings(spec.task_template),
-        *taken,
+        *conflicts,
         *traefik_label_warnings(context.store.view(), spec),
     ]
 
@@ -132,18 +132,18 @@ async def _port_conflict_warnings(context: Context, request: web.Request, spec: 
     """Return warnings about newly published ports that are already in use on this node."""
     ports, view = (spec.endpoint_spec or EndpointSpec()).ports, context.store.view()
     node = view.get(Node, context.node_id)
-    found = find_port_conflicts(view, ports, await local_port_owners(request)) if node and ports else ()
-    return [describe_port_conflict(view, node, [port], who) for port, who in found if node]
+    conflicts = find_port_conflicts(view, ports, await local_port_owners(request)) if node and ports else ()
+    return [describe_port_conflict(view, node, [port], owner) for port, owner in conflicts if node]
 
 
 def roll_back_service(view: View, service: Service) -> Service:
     if (spec := rollback_target(service)) is None:
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
     status = UpdateStatus(state="rollback_started", started_at=view.now, message="manually requested rollback")
-    back = advance_job_iteration(view, service, apply_service_spec(service, spec))
-    back = replace(back, cleared=current_generation(back))  # a rollback does not wait for dependencies
+    restored = advance_job_iteration(view, service, apply_service_spec(service, spec))
+    restored = replace(restored, cleared=current_generation(restored))  # a rollback does not wait for dependencies
     previous = None if service.trial else service.spec  # a canary spec was never approved
-    return replace(back, previous_spec=previous, update_status=None if is_job(service) else status)
+    return replace(restored, previous_spec=previous, update_status=None if is_job(service) else status)
 
 
 def _generate_name(view: View) -> str:
@@ -163,30 +163,30 @@ def _matches_filters(service: Service, filters: Filters) -> bool:
 
 
 def _list_entry_json(view: View, service: Service, *, status: bool) -> dict[str, Any]:
-    shown = serializers.service_json(
+    raw = serializers.service_json(
         service, waits=describe_service_wait(view, service), urls=service_urls(view, service)
     )
     if status:
-        now = assess_health(view, service)
-        shown["Health"] = {name.capitalize(): value for name, value in serializers.to_json(now).items()}
-        shown["ServiceStatus"] = _task_counts(view, service, now)
-    return shown
+        health = assess_health(view, service)
+        raw["Health"] = {name.capitalize(): value for name, value in serializers.to_json(health).items()}
+        raw["ServiceStatus"] = _task_counts(view, service, health)
+    return raw
 
 
 def _explanation_json(view: View, service: Service) -> dict[str, str]:
     """Return human-readable notes on how the service is rebalanced and which registry credentials it uses."""
-    why = unmovable_reason(service)
+    reason = unmovable_reason(service)
     return {
-        "Rebalancing": f"tasks stay: {why}" if why else "tasks may move",
+        "Rebalancing": f"tasks stay: {reason}" if reason else "tasks may move",
         "RegistryAccount": ", ".join(
             map(cluster_credentials.describe_credentials, cluster_credentials.credentials_for_service(view, service))
         ),
     }
 
 
-def _task_counts(view: View, service: Service, now: ServiceHealth) -> dict[str, int]:
+def _task_counts(view: View, service: Service, health: ServiceHealth) -> dict[str, int]:
     """Count tasks as Docker does: stopping tasks count as running, and completed tasks are not subtracted from a configured count."""
-    number, tasks = (
+    replicas, tasks = (
         0 if service.stopped else desired_replicas(service.spec.mode),
         view.find(Task, "service", service.id),
     )
@@ -194,6 +194,6 @@ def _task_counts(view: View, service: Service, now: ServiceHealth) -> dict[str, 
         "RunningTasks": sum(
             task.status.state is TaskState.RUNNING and not is_on_lost_node(view, task) for task in tasks
         ),
-        "DesiredTasks": now.wanted - now.done if number is None else number,
-        "CompletedTasks": now.done if is_job(service) else 0,
+        "DesiredTasks": health.wanted - health.done if replicas is None else replicas,
+        "CompletedTasks": health.done if is_job(service) else 0,
     }

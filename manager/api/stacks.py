@@ -51,9 +51,9 @@ class StacksApi(Endpoints):
         """List all stacks, including those created by `docker stack deploy`, which have no revision."""
         view = self._context.view
         counts = view.sizes(Service, "stack")
-        known = {stack.spec.name: stack for stack in view.all(Stack)}
+        stacks = {stack.spec.name: stack for stack in view.all(Stack)}
         return http.json_response(
-            [_stack_json(known.get(name), name, counts.get(name, 0)) for name in sorted({*counts, *known})]
+            [_stack_json(stacks.get(name), name, counts.get(name, 0)) for name in sorted({*counts, *stacks})]
         )
 
     async def inspect(self, request: web.Request) -> web.Response:
@@ -68,15 +68,15 @@ class StacksApi(Endpoints):
     async def deploy(self, request: web.Request) -> web.Response:
         name = check_stack_name(request.match_info["name"])
         confinement.check_stack_access(name, caller.current())
-        wanted = await http.read_json(request, Deployment)
-        if not wanted.project.get("services"):
+        body = await http.read_json(request, Deployment)
+        if not body.project.get("services"):
             raise InvalidArgument(f"stack {name} has no services: DELETE takes a stack down")
-        prepared = await asyncio.to_thread(prepare_deployment, name, replace(wanted, by=_revision_author(wanted.by)))
+        prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, by=_revision_author(body.by)))
         return await self._plan_or_apply(request, lambda view: plan_deploy(view, prepared, self._context.vault))
 
     async def roll_back(self, request: web.Request) -> web.Response:
         """Roll back to revision `to`, by default the previous one."""
-        name, to, by = (
+        name, to, author = (
             request.match_info["name"],
             http.query_int(request, "to"),
             _revision_author(request.query.get("by", "")),
@@ -88,8 +88,8 @@ class StacksApi(Endpoints):
             if stack is None:
                 raise NotFound(f"stack {name} has no revisions: deploys by `docker` make none", ("stack", name))
             number = stack.current_revision.number - 1 if to is None else to
-            wanted = deployment_from_revision(stack, get_revision(stack, number), self._context.vault, by)
-            prepared = prepare_deployment(name, wanted)._replace(spared=untracked_services(view, stack))
+            deployment = deployment_from_revision(stack, get_revision(stack, number), self._context.vault, author)
+            prepared = prepare_deployment(name, deployment)._replace(spared=untracked_services(view, stack))
             return plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}")
 
         return await self._plan_or_apply(request, build)
@@ -103,15 +103,15 @@ class StacksApi(Endpoints):
 
     async def enable_gitops(self, request: web.Request) -> web.Response:
         """Enable GitOps sync: the leader deploys the stack from the repository."""
-        name, wanted = (
+        name, source = (
             check_stack_name(request.match_info["name"]),
             validate_gitops_settings(await http.read_json(request, GitOpsSource)),
         )
-        accounts = request.headers.get("X-Registry-Config", "")
+        credentials = request.headers.get("X-Registry-Config", "")
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             check_managers_support(view, CONTAINER_EXTENSIONS[0], "stacks")
-            return enable_sync(view, name, wanted, self._context.vault, accounts), None
+            return enable_sync(view, name, source, self._context.vault, credentials), None
 
         return await self._commit_and_respond(build)
 
@@ -122,40 +122,40 @@ class StacksApi(Endpoints):
 
     async def _plan_or_apply(self, request: web.Request, build: Callable[[View], PlannedDeploy]) -> web.Response:
         """Respond with the deploy's plan, and apply it unless the request is a `dry-run`."""
-        dry, taken = http.query_bool(request, "dry-run"), await local_port_owners(request)
+        dry_run, owners = http.query_bool(request, "dry-run"), await local_port_owners(request)
 
         def build_changes(view: View) -> tuple[Sequence[Change], Plan]:
-            made = check_port_conflicts(view, build(view), self._context.node_id, taken)
-            confinement.authorize_changes(view, made.changes, caller.current())
-            return ((), annotate_capacity(view, made)) if dry else (made.changes, made.plan)
+            planned = check_port_conflicts(view, build(view), self._context.node_id, owners)
+            confinement.authorize_changes(view, planned.changes, caller.current())
+            return ((), annotate_capacity(view, planned)) if dry_run else (planned.changes, planned.plan)
 
         try:
             return http.json_response(await self._commit_with_retries(build_changes))
-        except DeployRejected as refused:
-            faults = [{"Where": fault.where, "Message": fault.message} for fault in refused.errors]
-            return http.json_response({"message": refused.message, "Faults": faults}, refused.status)
+        except DeployRejected as rejection:
+            errors = [{"Where": error.where, "Message": error.message} for error in rejection.errors]
+            return http.json_response({"message": rejection.message, "Faults": errors}, rejection.status)
 
-    async def _commit_with_retries(self, changes: Callable[[View], tuple[Sequence[Change], Plan]]) -> Plan:
+    async def _commit_with_retries(self, build: Callable[[View], tuple[Sequence[Change], Plan]]) -> Plan:
         """Commit a deploy, retrying on volume mismatches: a node reports a new or removed volume only with its next heartbeats."""
         for _ in range(MAX_VOLUME_RETRIES):
             try:
-                return await self._context.transact(changes)
-            except DeployRejected as refused:
-                if not all(isinstance(fault, VolumeMismatch) for fault in refused.errors):
+                return await self._context.transact(build)
+            except DeployRejected as rejection:
+                if not all(isinstance(error, VolumeMismatch) for error in rejection.errors):
                     raise
             await asyncio.sleep(current_heartbeat_timing(self._context.view, 0).heartbeat)
-        return await self._context.transact(changes)
+        return await self._context.transact(build)
 
 
-def _revision_author(said: str) -> str:
+def _revision_author(claimed: str) -> str:
     """Return USER@ADDRESS for a remote caller, as in the audit log. Local callers are all root, so use the name that the client sent."""
-    asker = caller.current()
-    return f"{asker.name}@{asker.address}" if asker.address else said
+    user = caller.current()
+    return f"{user.name}@{user.address}" if user.address else claimed
 
 
 def _stack_json(stack: Stack | None, name: str, services: int) -> dict[str, Any]:
-    present = stack.current_revision if stack else Revision(number=0)
-    return {"Name": name, "Services": services, "Revision": present.number, "By": present.by, "At": present.at}
+    current = stack.current_revision if stack else Revision(number=0)
+    return {"Name": name, "Services": services, "Revision": current.number, "By": current.by, "At": current.at}
 
 
 def _gitops_json(stack: Stack | None) -> dict[str, Any]:

@@ -109,7 +109,7 @@ class StackSummary(Summary, frozen=True, gc=False):
     at: int
 
 
-def summarize_node(node: Node, trouble: str = "") -> NodeSummary:
+def summarize_node(node: Node, error: str = "") -> NodeSummary:
     resources, manager = node.description.resources, node.manager_status
     return NodeSummary(
         id=node.id,
@@ -122,7 +122,7 @@ def summarize_node(node: Node, trouble: str = "") -> NodeSummary:
         cpus=resources.nano_cpus / 1e9,
         memory=resources.memory_bytes,
         version=node.description.engine.engine_version.rpartition("+shoal.")[2],
-        reason="; ".join(filter(None, (node.status.message, trouble))),
+        reason="; ".join(filter(None, (node.status.message, error))),
     )
 
 
@@ -154,8 +154,8 @@ def _describe_autoscaling(service: Service) -> str:
     rule, last = service.spec.autoscale, service.scaling
     if rule is None:
         return ""
-    why = last.trouble or last.why if last else ""
-    return f"{rule.min} to {rule.max} tasks{f' ({why})' if why else ''}"
+    reason = last.trouble or last.why if last else ""
+    return f"{rule.min} to {rule.max} tasks{f' ({reason})' if reason else ''}"
 
 
 def summarize_task(task: Task, note: str = "") -> TaskSummary:
@@ -179,11 +179,11 @@ def summarize_task(task: Task, note: str = "") -> TaskSummary:
 
 def summarize_stack(view: View, name: str) -> StackSummary | None:
     """Summarize a stack, or return None if it does not exist."""
-    found = next(iter(view.find(Stack, "name", name)), None)
-    if found is None and not view.size(Service, "stack", name):
+    stack = next(iter(view.find(Stack, "name", name)), None)
+    if stack is None and not view.size(Service, "stack", name):
         return None
-    present = found.current_revision if found else Revision(number=0)
-    return StackSummary(name, present.number, present.by, _unix_seconds(present.at))
+    current = stack.current_revision if stack else Revision(number=0)
+    return StackSummary(name, current.number, current.by, _unix_seconds(current.at))
 
 
 def stack_name_of(service: Service) -> str:
@@ -195,5 +195,5 @@ def _format_port(port: PortConfig) -> str:
     return f"{published}{port.target_port}/{port.protocol}"
 
 
-def _unix_seconds(moment: datetime) -> int:
-    return max(int(moment.timestamp()), 0)
+def _unix_seconds(timestamp: datetime) -> int:
+    return max(int(timestamp.timestamp()), 0)

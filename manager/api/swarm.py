@@ -89,38 +89,38 @@ class SwarmApi(Endpoints):
     async def inspect(self, request: web.Request) -> web.Response:
         cluster = _require_cluster(self._context.view)
         check_swarm_initialized(cluster, request.headers.get("User-Agent", ""))
-        opened: dict[str, Any] = {"JoinTokens": serializers.to_json(build_join_tokens(cluster, self._context.vault))}
+        extra: dict[str, Any] = {"JoinTokens": serializers.to_json(build_join_tokens(cluster, self._context.vault))}
         if cluster.next_key:
-            opened["KeyRotationAwaits"] = [
+            extra["KeyRotationAwaits"] = [
                 *map(node_name, managers_missing_next_key(cluster, self._context.view.all(Node)))
             ]
-        return http.json_response(_cluster_json(cluster) | opened)
+        return http.json_response(_cluster_json(cluster) | extra)
 
     async def init(self, request: web.Request) -> web.Response:
         """Initialize the cluster. Respond with the node ID, or with the node's certificate if the request includes a CSR."""
-        given = await http.read_json(request, InitRequest)
-        check_init_request(given)
+        body = await http.read_json(request, InitRequest)
+        check_init_request(body)
         context = self._context
-        present = _require_cluster(context.view)
-        if not present.implicit and not given.csr:  # the local daemon retries if it crashed before the response
+        current = _require_cluster(context.view)
+        if not current.implicit and not body.csr:  # the local daemon retries if it crashed before the response
             raise Unavailable(
                 'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.'
             )
-        cluster = apply_autolock(initialize_ca(_apply_init_request(present, given), context.vault), context.vault)
-        own = Peer(context.node_id, "manager", cluster.id)
-        certificate = await issue_certificate(cluster, context.vault, given.csr, own) if given.csr else ""
+        cluster = apply_autolock(initialize_ca(_apply_init_request(current, body), context.vault), context.vault)
+        peer = Peer(context.node_id, "manager", cluster.id)
+        certificate = await issue_certificate(cluster, context.vault, body.csr, peer) if body.csr else ""
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             return [
                 Put(cluster),
-                *_update_local_node(view, context.node_id, given),
+                *_update_local_node(view, context.node_id, body),
                 *_reset_ingress_allocation(view),
             ], None
 
         await context.transact(build)
-        if not given.csr:
+        if not body.csr:
             return http.json_response(context.node_id)
-        return http.json_response(certificate_response(context, cluster, own, certificate))
+        return http.json_response(certificate_response(context, cluster, peer, certificate))
 
     async def leave(self, _: web.Request) -> web.Response:
         """Erase the cluster state and start over as an implicit single-node cluster."""
@@ -137,12 +137,12 @@ class SwarmApi(Endpoints):
 
     async def update(self, request: web.Request) -> web.Response:
         spec = await http.read_json(request, ClusterSpec)
-        seen = http.required_query_int(request, "version")
+        version = http.required_query_int(request, "version")
         check_cluster_spec(spec)
         rotated = [role for role in JOIN_ROLES if http.query_bool(request, f"rotate{role.capitalize()}Token")]
 
         await self._context.store.barrier()  # catch up with the version that the user has seen
-        cluster = _cluster_at_version(self._context.view, seen)
+        cluster = _cluster_at_version(self._context.view, version)
         changed = apply_cluster_spec(cluster, spec, self._context.vault)
         if rotated:
             issuing_root(cluster)  # without a root CA, there is no cluster to join
@@ -158,7 +158,7 @@ class SwarmApi(Endpoints):
             await probe_external_ca(changed, self._context.vault)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            _cluster_at_version(view, seen)
+            _cluster_at_version(view, version)
             return [Put(changed)], None
 
         return await self._commit_and_respond(build, 200)
@@ -175,12 +175,12 @@ class SwarmApi(Endpoints):
         if cluster is None or view.get(Node, self._context.node_id) is None:
             return http.json_response({"LocalNodeState": "pending"})
         managers = [node for node in view.all(Node) if node.spec.role == "manager"]
-        leads = any(member.leader for member in self._context.group.members())
+        has_leader = any(member.leader for member in self._context.group.members())
         return http.json_response(
             {
                 "LocalNodeState": "active",
                 "ControlAvailable": True,
-                "Error": "" if leads else NO_LEADER_MESSAGE,
+                "Error": "" if has_leader else NO_LEADER_MESSAGE,
                 "RemoteManagers": [
                     {"NodeID": n.id, "Addr": n.manager_status.addr} for n in managers if n.manager_status
                 ],
@@ -209,7 +209,7 @@ def _cluster_at_version(view: View, version: int) -> Cluster:
 
 
 def _cluster_json(cluster: Cluster) -> dict[str, Any]:
-    hidden = replace(
+    redacted = replace(
         cluster,
         implicit=False,
         root_ca=None,
@@ -223,7 +223,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
         unlock_key=b"",
         network_keys=0,
     )
-    raw = serializers.object_json(hidden)
+    raw = serializers.object_json(redacted)
     raw.pop("JoinSecrets", None)
     raw["DefaultAddrPool"] = _outermost_pools(cluster.default_addr_pool)
     raw["SubnetSize"] = cluster.subnet_size
@@ -247,10 +247,10 @@ def _outermost_pools(pools: Sequence[str]) -> list[str]:
     networks = {pool: ip_network(pool) for pool in pools}
     return [
         pool
-        for pool, own in networks.items()
+        for pool, net in networks.items()
         if not any(
-            one.version == own.version and one.prefixlen < own.prefixlen and one.overlaps(own)
-            for one in networks.values()
+            other.version == net.version and other.prefixlen < net.prefixlen and other.overlaps(net)
+            for other in networks.values()
         )
     ]
 
@@ -266,13 +266,13 @@ def _start_key_rotation(cluster: Cluster, vault: Vault, view: View) -> Cluster:
         node for node in view.all(Node) if removal.effective_role(node) == "manager" and node.status.state != "down"
     ]
     if cluster.next_key and any(cluster.next_key in node.description.known_keys for node in managers):
-        late = ", ".join(map(node_name, managers_missing_next_key(cluster, managers)))
+        pending = ", ".join(map(node_name, managers_missing_next_key(cluster, managers)))
         raise Conflict(
-            f"a change of the cluster's key is under way{late and f', and waits for {late}'}: try again when it is over"
+            f"a change of the cluster's key is under way{pending and f', and waits for {pending}'}: try again when it is over"
         )
-    if unable := [node for node in managers if not node.description.known_keys]:
+    if unsupported := [node for node in managers if not node.description.known_keys]:
         raise Conflict(
-            f"managers that cannot take another key of the cluster: {', '.join(map(node_name, unable))}. Unlock those that are locked "
+            f"managers that cannot take another key of the cluster: {', '.join(map(node_name, unsupported))}. Unlock those that are locked "
             "(`shoal swarm unlock`), and upgrade those of an earlier version"
         )
     key = new_key()
@@ -291,20 +291,20 @@ def apply_autolock(cluster: Cluster, vault: Vault, *, anew: bool = False) -> Clu
     return replace(cluster, unlock_key=vault.seal(cluster.id, make_unlock_key().encode()))
 
 
-def _apply_init_request(cluster: Cluster, given: InitRequest) -> Cluster:
+def _apply_init_request(cluster: Cluster, body: InitRequest) -> Cluster:
     return replace(
         cluster,
         implicit=False,
-        spec=_initial_spec(given),
-        data_path_port=given.data_path_port or cluster.data_path_port,
-        default_addr_pool=given.default_addr_pool or cluster.default_addr_pool,
-        subnet_size=given.subnet_size or cluster.subnet_size,
+        spec=_initial_spec(body),
+        data_path_port=body.data_path_port or cluster.data_path_port,
+        default_addr_pool=body.default_addr_pool or cluster.default_addr_pool,
+        subnet_size=body.subnet_size or cluster.subnet_size,
     )
 
 
-def _initial_spec(given: InitRequest) -> ClusterSpec:
-    spec = with_cluster_defaults(given.spec)
-    autolock = given.auto_lock_managers or spec.encryption_config.auto_lock_managers
+def _initial_spec(body: InitRequest) -> ClusterSpec:
+    spec = with_cluster_defaults(body.spec)
+    autolock = body.auto_lock_managers or spec.encryption_config.auto_lock_managers
     return replace(spec, encryption_config=EncryptionConfig(auto_lock_managers=autolock))
 
 
@@ -319,12 +319,12 @@ def _reset_ingress_allocation(view: View) -> Iterator[Change]:
         yield Put(replace(network, ipam=IPAM(), vni=0))
 
 
-def _update_local_node(view: View, node_id: str, given: InitRequest) -> list[Change]:
+def _update_local_node(view: View, node_id: str, body: InitRequest) -> list[Change]:
     node = view.get(Node, node_id) or new_manager_node(node_id)
-    status = replace(node.manager_status or ManagerStatus(), addr=_manager_address(given.advertise_addr))
-    spec = replace(node.spec, availability=given.availability or "active")
-    wanted = replace(node, spec=spec, manager_status=status)
-    return [] if wanted == node else [Put(wanted)]
+    status = replace(node.manager_status or ManagerStatus(), addr=_manager_address(body.advertise_addr))
+    spec = replace(node.spec, availability=body.availability or "active")
+    updated = replace(node, spec=spec, manager_status=status)
+    return [] if updated == node else [Put(updated)]
 
 
 def _manager_address(advertised: str) -> str:
@@ -347,8 +347,8 @@ def _erase_cluster(view: View, node_id: str) -> list[Change]:
         RegistryBlob,
         RegistryContent,
     )
-    gone = [Delete(object) for kind in kinds for object in view.all(kind)]  # type: ignore[type-var]
+    deletions = [Delete(object) for kind in kinds for object in view.all(kind)]  # type: ignore[type-var]
     node = view.get(Node, node_id)
-    fresh = [Put(replace(node, spec=NodeSpec(role="manager")))] if node else []
+    reset = [Put(replace(node, spec=NodeSpec(role="manager")))] if node else []
     others = [Delete(other) for other in view.all(Node) if other.id != node_id]
-    return [*tasks, *gone, *map(Delete, networks), *fresh, *others]
+    return [*tasks, *deletions, *map(Delete, networks), *reset, *others]

@@ -18,13 +18,13 @@ def start_wait_reason(view: View, service_id: str, version: Version) -> str:
     return describe_service_wait(view, service) if service and version == service.spec_version else ""
 
 
-def task_status_message(view: View, task: Task, waits: Callable[..., str] = start_wait_reason) -> str:
-    """Return the error reported by the node, or else the most relevant message. Pass a cached `waits` when handling many tasks."""
-    needed = waits(view, task.service_id, task.spec_version) if is_held(task) else ""
+def task_status_message(view: View, task: Task, wait_reason: Callable[..., str] = start_wait_reason) -> str:
+    """Return the error reported by the node, or else the most relevant message. Pass a cached `wait_reason` when handling many tasks."""
+    reason = wait_reason(view, task.service_id, task.spec_version) if is_held(task) else ""
     return (
         task.status.err
         or _retry_message(view, task)
-        or needed
+        or reason
         or _stop_wait_message(view, task)
         or _port_conflict_message(view, task)
     )
@@ -33,17 +33,17 @@ def task_status_message(view: View, task: Task, waits: Callable[..., str] = star
 def _retry_message(view: View, task: Task) -> str:
     """Describe the previous failure and the retry time of a task in restart backoff, or return ""."""
     service = view.get(Service, task.service_id) if is_held(task) and task.tries else None
-    if service is None or (at := restart_due_at(service, task, view.now)) is None:
+    if service is None or (due_at := restart_due_at(service, task, view.now)) is None:
         return ""
-    why = previous_task_error(view, task)
-    return f"{why}; next try at {at:%H:%M:%S} UTC" if why else ""
+    error = previous_task_error(view, task)
+    return f"{error}; next try at {due_at:%H:%M:%S} UTC" if error else ""
 
 
 def _stop_wait_message(view: View, task: Task) -> str:
     """Describe what an outdated task, or one on a drained node, is waiting for before it stops."""
     service = view.get(Service, task.service_id) if task.status.state is TaskState.RUNNING else None
-    other = find_disruption_blocker(view, service, task) if service else None
-    return describe_peer_wait(view, service, other) if service and other else ""
+    blocker = find_disruption_blocker(view, service, task) if service else None
+    return describe_peer_wait(view, service, blocker) if service and blocker else ""
 
 
 def _port_conflict_message(view: View, task: Task) -> str:
@@ -53,6 +53,6 @@ def _port_conflict_message(view: View, task: Task) -> str:
         return ""
     service = view.get(Service, task.service_id)
     ports = service.endpoint.ports if service else []
-    ours = {f"{port.published_port}/{port.protocol}" for port in ports if port.publish_mode == "ingress"}
-    found = sorted(ours.intersection(node.description.taken_ports))
-    return describe_port_conflict(view, node, found) if found else ""
+    ingress = {f"{port.published_port}/{port.protocol}" for port in ports if port.publish_mode == "ingress"}
+    conflicts = sorted(ingress.intersection(node.description.taken_ports))
+    return describe_port_conflict(view, node, conflicts) if conflicts else ""

@@ -32,8 +32,8 @@ class TasksApi(Endpoints):
                 )
         view = self._context.view
         services = _resolve_ids(view, Service, filters.values("service"))
-        own = self._context.node_id
-        nodes = _resolve_ids(view, Node, (own if name == "self" else name for name in filters.values("node")))
+        local_id = self._context.node_id
+        nodes = _resolve_ids(view, Node, (local_id if name == "self" else name for name in filters.values("node")))
         tasks = _candidate_tasks(view, services, nodes)
         return http.json_response(
             [serializers.task_json(view, task) for task in tasks if _matches_filters(view, task, filters, nodes)]
@@ -48,8 +48,8 @@ def _resolve_ids(view: View, kind: type[T], names: Iterable[str]) -> set[str] | 
     """Resolve names to IDs, or return None if there are no names. An unknown name is kept as a literal ID."""
     ids = set()
     for name in names:
-        found = find_object(view, kind, name)
-        ids.add(found.id if found is not None else name)
+        obj = find_object(view, kind, name)
+        ids.add(obj.id if obj is not None else name)
     return ids or None
 
 
@@ -73,9 +73,9 @@ def _matches_filters(view: View, task: Task, filters: Filters, nodes: set[str] |
     )
 
 
-def _matches_up_to_date(view: View, task: Task, wanted: bool | None) -> bool:
+def _matches_up_to_date(view: View, task: Task, expected: bool | None) -> bool:
     service = view.get(Service, task.service_id)
-    return wanted is None or (service is not None and task.spec_version == service.spec_version) is wanted
+    return expected is None or (service is not None and task.spec_version == service.spec_version) is expected
 
 
 def _desired_state_name(task: Task) -> str:

@@ -50,52 +50,52 @@ class TokensApi(Endpoints):
             require_object(self._context.view, User, request.match_info["name"]), datetime.now(UTC)
         )
         return http.json_response(
-            [_credential_json(kind, known) for kind, known in user_credentials.iter_credentials(user)]
+            [_credential_json(kind, credential) for kind, credential in user_credentials.iter_credentials(user)]
         )
 
     async def add(self, request: web.Request) -> web.Response:
-        wish = await http.read_json(request, CreateTokenRequest)
-        if not _TOKEN_NAME_PATTERN.fullmatch(wish.name):
+        body = await http.read_json(request, CreateTokenRequest)
+        if not _TOKEN_NAME_PATTERN.fullmatch(body.name):
             raise InvalidArgument(
-                f"invalid name of a token {wish.name[:100]!r}: letters, digits, spaces and _.- after a letter or digit, at most 63"
+                f"invalid name of a token {body.name[:100]!r}: letters, digits, spaces and _.- after a letter or digit, at most 63"
             )
-        check_lifetime(wish.expires)
+        check_lifetime(body.expires)
         token, now = users_api.new_token(), datetime.now(UTC)
-        made = Token(
+        record = Token(
             digest=users_api.credential_digest(token.encode()),
-            until=now + timedelta(seconds=wish.expires),
-            name=wish.name,
+            until=now + timedelta(seconds=body.expires),
+            name=body.name,
             created_at=now,
         )
 
         def build(view: View) -> tuple[Sequence[Change], User]:
             user = require_object(view, User, request.match_info["name"])
             check_locally_managed(user)
-            if any(one.name == wish.name and one.kind == TOKEN for one in user.tokens):
+            if any(other.name == body.name and other.kind == TOKEN for other in user.tokens):
                 raise Conflict(
-                    f"user {user.spec.name} has a token {wish.name} already: revoke it, or take another name"
+                    f"user {user.spec.name} has a token {body.name} already: revoke it, or take another name"
                 )
             if len(user.tokens) >= user_credentials.MAX_TOKENS:
                 raise Conflict(
                     f"user {user.spec.name} has {user_credentials.MAX_TOKENS} tokens, and no more are possible: revoke one"
                 )
             check_managers_support(view, TOKENS, "further tokens of users")
-            return [Put(replace(user, tokens=[*user.tokens, made]))], user
+            return [Put(replace(user, tokens=[*user.tokens, record]))], user
 
         user = await self._context.transact(build)
-        return http.json_response(IssuedCredential(id=user.id, token=token, until=made.until), 201)
+        return http.json_response(IssuedCredential(id=user.id, token=token, until=record.until), 201)
 
     async def revoke(self, request: web.Request) -> web.Response:
         id = request.match_info["id"]
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             user = require_object(view, User, request.match_info["name"])
-            found = [known for _, known in user_credentials.iter_credentials(user) if known.id == id]
-            if not found:
+            matches = [credential for _, credential in user_credentials.iter_credentials(user) if credential.id == id]
+            if not matches:
                 raise NotFound(
                     f"user {user.spec.name} has no token {id}: `shoal user tokens {user.spec.name}` shows them"
                 )
-            return [Put(user_credentials.revoke_credential(user, found[0].digest, datetime.now(UTC)))], None
+            return [Put(user_credentials.revoke_credential(user, matches[0].digest, datetime.now(UTC)))], None
 
         return await self._commit_and_respond(build)
 
@@ -103,47 +103,47 @@ class TokensApi(Endpoints):
 
     async def create_session(self, request: web.Request) -> web.Response:
         """Exchange a user's credential for a dashboard session token."""
-        asked = await http.read_json(request, users_api.DashboardTokenRequest)
+        body = await http.read_json(request, users_api.DashboardTokenRequest)
         token = users_api.new_token()
 
         def build(view: View) -> tuple[Sequence[Change], users_api.DashboardToken]:
-            user, source = _authenticate(view, asked)
+            user, source = _authenticate(view, body)
             if find_outdated_manager(view, TOKENS) or (isinstance(source, Token) and source.kind != TOKEN):
                 return [], users_api.DashboardToken()
-            made = user_credentials.new_dashboard_token(
+            session = user_credentials.new_dashboard_token(
                 source, users_api.credential_digest(token.encode()), datetime.now(UTC)
             )
-            after = user_credentials.with_session(user, made, datetime.now(UTC))
-            return [Put(after)], users_api.DashboardToken(token)
+            updated = user_credentials.with_session(user, session, datetime.now(UTC))
+            return [Put(updated)], users_api.DashboardToken(token)
 
         caller.set_caller(caller.DAEMON)  # users are not allowed to modify their own records
         return http.json_response(await self._context.transact(build))
 
     async def revoke_session(self, request: web.Request) -> web.Response:
         """Revoke a dashboard session token. Long-lived credentials are not affected."""
-        asked = await http.read_json(request, users_api.DashboardTokenRequest)
+        body = await http.read_json(request, users_api.DashboardTokenRequest)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            user, shown = _authenticate(view, asked)
-            is_session = isinstance(shown, Token) and shown.kind != TOKEN
+            user, credential = _authenticate(view, body)
+            is_session = isinstance(credential, Token) and credential.kind != TOKEN
             return [
-                Put(user_credentials.revoke_credential(user, shown.digest, datetime.now(UTC)))
+                Put(user_credentials.revoke_credential(user, credential.digest, datetime.now(UTC)))
             ] if is_session else [], None
 
         caller.set_caller(caller.DAEMON)
         return await self._commit_and_respond(build)
 
 
-def _authenticate(view: View, asked: users_api.DashboardTokenRequest) -> tuple[User, Credential]:
+def _authenticate(view: View, body: users_api.DashboardTokenRequest) -> tuple[User, Credential]:
     """Return the user and the credential that the request presents. Raises Unauthorized."""
-    if (user := view.get(User, asked.user)) and (shown := user_credentials.find_credential(user, asked.digest)):
-        return user, shown
+    if (user := view.get(User, body.user)) and (credential := user_credentials.find_credential(user, body.digest)):
+        return user, credential
     raise Unauthorized("this token is no user's of the cluster any more")
 
 
-def _credential_json(kind: str, known: Credential) -> serializers.Json:
+def _credential_json(kind: str, credential: Credential) -> serializers.Json:
     """Serialize a credential without its digest."""
-    named = known if isinstance(known, Token) else Token(digest=known.digest, until=known.until)
-    times = {"CreatedAt": named.created_at, "UsedAt": known.used}
-    plain = {"ID": known.id, "Name": named.name, "Kind": kind, "Until": known.until}
-    return plain | {name: at for name, at in times.items() if at != EPOCH}
+    token = credential if isinstance(credential, Token) else Token(digest=credential.digest, until=credential.until)
+    times = {"CreatedAt": token.created_at, "UsedAt": credential.used}
+    fields = {"ID": credential.id, "Name": token.name, "Kind": kind, "Until": credential.until}
+    return fields | {name: at for name, at in times.items() if at != EPOCH}

@@ -38,26 +38,26 @@ class UsageHistoryApi(Endpoints):
         nodes = [] if names or caller.current().role == DEPLOY else [*view.all(Node)]
         since = max(since, int(now) - RETENTION_DAYS * DAY)
         step = SAMPLE_INTERVAL if now - since <= DAY + SAMPLE_INTERVAL else HOUR
-        wanted = None if nodes else frozenset(service.id for service in services)
-        points, silent = await self._context.dispatcher.query_usage(since, step, wanted)
+        service_ids = None if nodes else frozenset(service.id for service in services)
+        points, unreachable = await self._context.dispatcher.query_usage(since, step, service_ids)
         points = rescale_partial_step(points, now)
         return http.json_response(
             {
                 "Since": since,
                 "Services": [
                     {
-                        "ID": one.id,
-                        "Name": one.spec.name,
-                        "Stack": stack_name_of(one),
-                        "Points": _series_for(one.id, points),
+                        "ID": obj.id,
+                        "Name": obj.spec.name,
+                        "Stack": stack_name_of(obj),
+                        "Points": _series_for(obj.id, points),
                     }
-                    for one in sorted(services, key=lambda service: service.spec.name)
+                    for obj in sorted(services, key=lambda service: service.spec.name)
                 ],
                 "Nodes": [
-                    {"ID": one.id, "Name": node_name(one), "Points": _series_for(one.id, points, nodes=True)}
-                    for one in sorted(nodes, key=node_name)
+                    {"ID": obj.id, "Name": node_name(obj), "Points": _series_for(obj.id, points, nodes=True)}
+                    for obj in sorted(nodes, key=node_name)
                 ],
-                "Missing": sorted(_manager_names(view, silent)),
+                "Missing": sorted(_manager_names(view, unreachable)),
             }
         )
 
@@ -66,10 +66,10 @@ def _series_for(id: str, points: Iterable[UsagePoint], *, nodes: bool = False) -
     parts: Iterable[tuple[UsagePoint, Mapping[str, UsageSample]]] = (
         (p, p.nodes if nodes else p.services) for p in points
     )
-    return [(point.at, point.seconds, *found[id]) for point, found in parts if id in found]
+    return [(point.at, point.seconds, *samples[id]) for point, samples in parts if id in samples]
 
 
 def _manager_names(view: View, addresses: Iterable[str]) -> Iterable[str]:
     """Map manager addresses to node names."""
-    known = {node.manager_status.addr: node_name(node) for node in view.all(Node) if node.manager_status}
-    return (known.get(address, address) for address in addresses)
+    names = {node.manager_status.addr: node_name(node) for node in view.all(Node) if node.manager_status}
+    return (names.get(address, address) for address in addresses)

@@ -34,7 +34,7 @@ from manager.store.base import Change, Delete, ObjectChange, Put, View
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/users"
-DEFAULT_CREDENTIAL_LIFETIME = 365 * 24 * 3600  # seconds; the default credential lifetime
+DEFAULT_CREDENTIAL_LIFETIME = 365 * 24 * 3600  # seconds
 MAX_CREDENTIAL_LIFETIME = 10 * DEFAULT_CREDENTIAL_LIFETIME
 MAX_STACKS_PER_USER = 100
 _USERNAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}")
@@ -87,17 +87,17 @@ class UsersApi(Endpoints):
         ]
 
     async def list(self, _: web.Request) -> web.Response:
-        found = sorted(self._context.view.all(User), key=lambda user: user.spec.name)
-        return http.json_response([_user_json(user) for user in found])
+        users = sorted(self._context.view.all(User), key=lambda user: user.spec.name)
+        return http.json_response([_user_json(user) for user in users])
 
     async def inspect(self, request: web.Request) -> web.Response:
         return http.json_response(_user_json(require_object(self._context.view, User, request.match_info["name"])))
 
     async def create(self, request: web.Request) -> web.Response:
-        wish = await http.read_json(request, CreateUserRequest)
-        spec = _validate_spec(UserSpec(name=wish.name, role=wish.role, stacks=wish.stacks, web=wish.web))
+        body = await http.read_json(request, CreateUserRequest)
+        spec = _validate_spec(UserSpec(name=body.name, role=body.role, stacks=body.stacks, web=body.web))
         _check_can_create(self._context.view, spec)
-        user, issued = await self._issue_credential(User(id=object_id(), spec=spec), wish)
+        user, issued = await self._issue_credential(User(id=object_id(), spec=spec), body)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             _check_can_create(view, spec)
@@ -107,19 +107,19 @@ class UsersApi(Endpoints):
         return http.json_response(issued, 201)
 
     async def update(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, UpdateUserRequest)
+        body = await http.read_json(request, UpdateUserRequest)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             user = require_object(view, User, request.match_info["name"])
-            if given.role is not None or given.stacks is not None:
+            if body.role is not None or body.stacks is not None:
                 check_locally_managed(user)
-            role = user.spec.role if given.role is None else given.role
+            role = user.spec.role if body.role is None else body.role
             stacks, hosts = (user.spec.stacks, user.spec.web) if role == DEPLOY else ([], [])
             spec = replace(
                 user.spec,
                 role=role,
-                stacks=stacks if given.stacks is None else given.stacks,
-                web=hosts if given.web is None else given.web,
+                stacks=stacks if body.stacks is None else body.stacks,
+                web=hosts if body.web is None else body.web,
             )
             return [Put(replace(user, spec=_validate_spec(spec)))], None
 
@@ -127,14 +127,14 @@ class UsersApi(Endpoints):
 
     async def renew(self, request: web.Request) -> web.Response:
         """Issue a new token or certificate and revoke the one that it replaces."""
-        wish = await http.read_json(request, IssueCredentialRequest)
+        body = await http.read_json(request, IssueCredentialRequest)
         user = require_object(self._context.view, User, request.match_info["name"])
         check_locally_managed(user)
-        user, issued = await self._issue_credential(user, wish)
+        user, issued = await self._issue_credential(user, body)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            known = require_object(view, User, user.id)
-            renewed = replace(known, token=user.token, certificate=user.certificate)
+            current = require_object(view, User, user.id)
+            renewed = replace(current, token=user.token, certificate=user.certificate)
             return [Put(user_credentials.prune_sessions(renewed, datetime.now(UTC)))], None
 
         await self._context.transact(build)
@@ -149,16 +149,16 @@ class UsersApi(Endpoints):
     async def _issue_credential(self, user: User, wish: IssueCredentialRequest) -> tuple[User, IssuedCredential]:
         """Issue a credential, and return the updated user and the response. Raises InvalidArgument, Unavailable."""
         check_lifetime(wish.expires)
-        cluster, life = cluster_with_ca(self._context.view), timedelta(seconds=wish.expires)
-        until = datetime.now(UTC) + life
+        cluster, lifetime = cluster_with_ca(self._context.view), timedelta(seconds=wish.expires)
+        until = datetime.now(UTC) + lifetime
         if not wish.csr:
             token = users_api.new_token()
             credential = Credential(digest=users_api.credential_digest(token.encode()), until=until)
             return replace(user, token=credential), IssuedCredential(id=user.id, token=token, until=until)
-        holder = Peer(user.id, users_api.USER_OU, cluster.id)
-        certificate = await issue_certificate(cluster, self._context.vault, wish.csr, holder, life)
-        end = datetime.fromtimestamp(Certificate.from_pem(certificate).not_after, UTC)
-        until = min(until, end)  # an external CA may issue a longer-lived certificate
+        peer = Peer(user.id, users_api.USER_OU, cluster.id)
+        certificate = await issue_certificate(cluster, self._context.vault, wish.csr, peer, lifetime)
+        not_after = datetime.fromtimestamp(Certificate.from_pem(certificate).not_after, UTC)
+        until = min(until, not_after)  # an external CA may issue a longer-lived certificate
         credential = Credential(digest=users_api.credential_digest(parse_pem_bundle(certificate)[0]), until=until)
         issued = IssuedCredential(id=user.id, certificate=certificate, roots=cluster.tls_info.trust_root, until=until)
         return replace(user, certificate=credential), issued
@@ -173,19 +173,19 @@ class UsersApi(Endpoints):
         await self._context.store.barrier()
         yield _encode_line(users_api.UsersUpdate(all=True, users=[*map(_auth_record, self._context.view.all(User))]))
         async for event in events:
-            if told := _user_updates(event.changes):
-                yield _encode_line(told)
+            if update := _user_updates(event.changes):
+                yield _encode_line(update)
 
     async def read_barrier(self, _: web.Request) -> web.Response:
         await self._context.store.barrier()
         return http.empty_response()
 
     async def issue_server_certificate(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, users_api.ServerCertificateRequest)
-        cluster, holder = cluster_with_ca(self._context.view), self._context.node_id
-        peer = Peer(holder, users_api.SERVER_OU, cluster.id)
+        body = await http.read_json(request, users_api.ServerCertificateRequest)
+        cluster, node_id = cluster_with_ca(self._context.view), self._context.node_id
+        peer = Peer(node_id, users_api.SERVER_OU, cluster.id)
         return http.json_response(
-            await issue_certificate(cluster, self._context.vault, given.csr, peer, names=given.names)
+            await issue_certificate(cluster, self._context.vault, body.csr, peer, names=body.names)
         )
 
 
@@ -237,12 +237,12 @@ def _validate_spec(spec: UserSpec) -> UserSpec:
 def _parse_host(text: str) -> str:
     """Parse a hostname pattern. Raises InvalidArgument."""
     try:
-        found = parse_route(text)
+        route = parse_route(text)
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
-    if found.keys() != {"Host"}:
+    if route.keys() != {"Host"}:
         raise InvalidArgument(f"invalid host {text!r}: write the name alone, as *.shop.example.com")
-    return str(found["Host"])
+    return str(route["Host"])
 
 
 def _check_can_create(view: View, spec: UserSpec) -> None:
@@ -254,24 +254,28 @@ def _check_can_create(view: View, spec: UserSpec) -> None:
 
 def _user_json(user: User) -> serializers.Json:
     """Serialize a user without credential digests."""
-    shown = {"TokenUntil": user.token, "CertificateUntil": user.certificate}
-    plain = serializers.to_json(replace(user, token=None, certificate=None, tokens=[]))
-    return plain | {name: credential.until for name, credential in shown.items() if credential is not None}
+    credentials = {"TokenUntil": user.token, "CertificateUntil": user.certificate}
+    fields = serializers.to_json(replace(user, token=None, certificate=None, tokens=[]))
+    return fields | {name: credential.until for name, credential in credentials.items() if credential is not None}
 
 
 def _user_updates(changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:
     """Return the user updates to send to the local node for these changes, or None if there are none."""
-    mine = [changed for changed in changes if isinstance(changed.object, User)]
-    put = [_auth_record(changed.after) for changed in mine if isinstance(changed.after, User)]
-    return users_api.UsersUpdate(users=put, gone=[c.object.id for c in mine if c.after is None]) if mine else None
+    relevant = [change for change in changes if isinstance(change.object, User)]
+    records = [_auth_record(change.after) for change in relevant if isinstance(change.after, User)]
+    return (
+        users_api.UsersUpdate(users=records, gone=[c.object.id for c in relevant if c.after is None])
+        if relevant
+        else None
+    )
 
 
 def _auth_record(user: User) -> users_api.UserRecord:
-    shown = (
-        users_api.CredentialDigest(known.digest, known.until.timestamp(), known.used.timestamp())
-        for _, known in user_credentials.iter_credentials(user)
+    digests = (
+        users_api.CredentialDigest(credential.digest, credential.until.timestamp(), credential.used.timestamp())
+        for _, credential in user_credentials.iter_credentials(user)
     )
-    return users_api.UserRecord(user.id, user.spec.name, user.spec.role, tuple(user.spec.stacks), tuple(shown))
+    return users_api.UserRecord(user.id, user.spec.name, user.spec.role, tuple(user.spec.stacks), tuple(digests))
 
 
 def _encode_line(told: users_api.UsersUpdate) -> bytes:

@@ -18,28 +18,28 @@ MAX_REPLICA_AGE = timedelta(minutes=30)  # replicas older than this are stale
 
 def check_replicas(view: View) -> Iterator[Finding]:
     """Report volumes whose replicas are too few or stale."""
-    for home in view.all(VolumeHome):
+    for placement in view.all(VolumeHome):
         if (
-            home.spec.copies
-            and not home.leaving
-            and home.created_at + INITIAL_REPLICATION_GRACE < view.now
-            and (text := _describe_shortfall(view, home))
+            placement.spec.copies
+            and not placement.leaving
+            and placement.created_at + INITIAL_REPLICATION_GRACE < view.now
+            and (text := _describe_shortfall(view, placement))
         ):
-            trouble = next((state.trouble for state in home.states.values() if state.trouble), "")
-            if without := replica_shortage_reason(view, home):
-                trouble, step = without, "bring nodes back, free space there, or add some"
+            error = next((state.trouble for state in placement.states.values() if state.trouble), "")
+            if shortage := replica_shortage_reason(view, placement):
+                error, hint = shortage, "bring nodes back, free space there, or add some"
             else:
-                step = "`shoal volume ls --cluster`"
-            text = f"volume {home.spec.name} has {text}{f': {trouble}' if trouble else ''}"
-            yield Finding(level=WARNING, topic="volumes", text=text, next=step)
+                hint = "`shoal volume ls --cluster`"
+            text = f"volume {placement.spec.name} has {text}{f': {error}' if error else ''}"
+            yield Finding(level=WARNING, topic="volumes", text=text, next=hint)
 
 
-def _describe_shortfall(view: View, home: VolumeHome) -> str:
-    taken = [home.states[id].taken for id in home.copies if has_current_replica(home, id)]
-    if len(taken) < home.spec.copies:
-        return f"{len(taken) or 'none'} of {home.spec.copies} copies"
-    old = view.now - max(taken)
-    return f"no copy that is younger than {int(old.total_seconds() // 60)} minutes" if old > MAX_REPLICA_AGE else ""
+def _describe_shortfall(view: View, placement: VolumeHome) -> str:
+    snapshot_times = [placement.states[id].taken for id in placement.copies if has_current_replica(placement, id)]
+    if len(snapshot_times) < placement.spec.copies:
+        return f"{len(snapshot_times) or 'none'} of {placement.spec.copies} copies"
+    age = view.now - max(snapshot_times)
+    return f"no copy that is younger than {int(age.total_seconds() // 60)} minutes" if age > MAX_REPLICA_AGE else ""
 
 
 def check_stranded_volumes(view: View) -> Iterator[Finding]:
@@ -49,8 +49,8 @@ def check_stranded_volumes(view: View) -> Iterator[Finding]:
             text = (
                 f"{service.spec.name}.{task.slot} runs without its data: volume {name} stayed on node {node_name(node)}"
             )
-            step = (
+            hint = (
                 f"`docker service update --constraint-add node.id=={node.id} {service.spec.name}` brings it back; with "
                 "`shoal swarm update --volumes home`, tasks stay with their data"
             )
-            yield Finding(level=WARNING, topic="volumes", text=text, next=step)
+            yield Finding(level=WARNING, topic="volumes", text=text, next=hint)

@@ -51,31 +51,31 @@ class VolumeSettingsRequest(EngineSpec, frozen=True, kw_only=True):
 
 class VolumesApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        one = f"{PATH}/{{name}}"
+        item_path = f"{PATH}/{{name}}"
         return [
             web.get(PATH, self.list),
             web.post(PATH, self.configure),
-            web.delete(one, self.remove),
-            web.post(f"{one}/move", self.move),
+            web.delete(item_path, self.remove),
+            web.post(f"{item_path}/move", self.move),
         ]
 
     async def list(self, _: web.Request) -> web.Response:
         """List the volumes that nodes report. Deploy users see only those of their own stacks."""
-        asker, view = caller.current(), self._context.store.view()
-        owners = StackOwnership(view, asker.stacks)
-        names = sorted({*view.sizes(Node, "volume"), *(home.spec.name for home in view.all(VolumeHome))})
-        if asker.role == DEPLOY:
-            names = [name for name in names if owners.owner_of_name(name) in asker.stacks]
+        user, view = caller.current(), self._context.store.view()
+        owners = StackOwnership(view, user.stacks)
+        names = sorted({*view.sizes(Node, "volume"), *(placement.spec.name for placement in view.all(VolumeHome))})
+        if user.role == DEPLOY:
+            names = [name for name in names if owners.owner_of_name(name) in user.stacks]
         services = _services_by_volume(view)
         return http.json_response([_volume_json(view, name, services.get(name, ())) for name in names])
 
     async def configure(self, request: web.Request) -> web.Response:
-        given = await http.read_json(request, VolumeSettingsRequest)
+        body = await http.read_json(request, VolumeSettingsRequest)
 
         def change(view: View) -> tuple[Sequence[Change], None]:
             check_managers_support(view, VOLUME_PLACEMENTS, "homes of volumes")
             cluster = next(iter(view.all(Cluster)))
-            return [Put(replace(cluster, homes=given.homes))] if cluster.homes != given.homes else [], None
+            return [Put(replace(cluster, homes=body.homes))] if cluster.homes != body.homes else [], None
 
         return await self._commit_and_respond(change)
 
@@ -85,106 +85,115 @@ class VolumesApi(Endpoints):
         return await self._commit_and_respond(lambda view: (_remove_volume(view, name), None))
 
     async def move(self, request: web.Request) -> web.Response:
-        given, name = await http.read_json(request, MoveVolumeRequest), request.match_info["name"]
-        return await self._commit_and_respond(lambda view: (move_volume(view, name, given.node), None))
+        body, name = await http.read_json(request, MoveVolumeRequest), request.match_info["name"]
+        return await self._commit_and_respond(lambda view: (move_volume(view, name, body.node), None))
 
 
 def _remove_volume(view: View, name: str) -> Sequence[Change]:
     if find_placement(view, name) is None and not view.size(Node, "volume", name):
         raise NotFound(f"no such volume: {name}", ("volume", name))
-    if found := sorted(
+    if users := sorted(
         service.spec.name for service in view.all(Service) if name in mounted_volume_names(view, service)
     ):
-        raise Conflict(f"volume {name} is in use by service {', '.join(found)}: remove it first", ("volume", name))
-    known = view.find(Volume, "name", name.lower())
-    return [] if known else [Put(Volume(id=object_id(), spec=VolumeSpec(name=name)))]
+        raise Conflict(f"volume {name} is in use by service {', '.join(users)}: remove it first", ("volume", name))
+    existing = view.find(Volume, "name", name.lower())
+    return [] if existing else [Put(Volume(id=object_id(), spec=VolumeSpec(name=name)))]
 
 
-def move_volume(view: View, name: str, wanted: str) -> Sequence[Change]:
-    """Return the changes that move a volume, and the volumes colocated with it, to node `wanted`. Raises NotFound, Conflict."""
-    home, node = find_placement(view, name), require_object(view, Node, wanted)
-    if home is None:
+def move_volume(view: View, name: str, target: str) -> Sequence[Change]:
+    """Return the changes that move a volume, and the volumes colocated with it, to node `target`. Raises NotFound, Conflict."""
+    placement, node = find_placement(view, name), require_object(view, Node, target)
+    if placement is None:
         if not view.size(Node, "volume", name):
             raise NotFound(f"no such volume: {name}", ("volume", name))
         raise Conflict(f"volume {name} is not kept by the cluster: no service of `shoal up` uses it", ("volume", name))
     changes = []
-    for one in colocated_volumes(view, home):
-        if one is home or one.moving or is_primary_available(view, one):
-            if node.id != one.node_id:
-                _check_can_move(view, one, node)
-            after = request_move(view, one, node.id)
-            if (after.moving, one.closed, one.note) != (one.moving, False, ""):
-                changes.append(Put(after))
+    for member in colocated_volumes(view, placement):
+        if member is placement or member.moving or is_primary_available(view, member):
+            if node.id != member.node_id:
+                _check_can_move(view, member, node)
+            updated = request_move(view, member, node.id)
+            if (updated.moving, member.closed, member.note) != (member.moving, False, ""):
+                changes.append(Put(updated))
     return changes
 
 
-def _check_can_move(view: View, home: VolumeHome, node: Node) -> None:
-    name, about = node_name(node), ("volume", home.spec.name)
-    if not is_node_ready(view, home.node_id):
-        raise Conflict(f"volume {home.spec.name} is on a node that is down: nobody could give it away", about)
+def _check_can_move(view: View, placement: VolumeHome, node: Node) -> None:
+    name, subject = node_name(node), ("volume", placement.spec.name)
+    if not is_node_ready(view, placement.node_id):
+        raise Conflict(f"volume {placement.spec.name} is on a node that is down: nobody could give it away", subject)
     if not can_host_volumes(node):
         state = node.status.state if node.status.state != "ready" else node.spec.availability
-        why = f"it is in state {state}" if state != "active" else "it has an earlier release of Shoal: upgrade it first"
-        raise Conflict(f"node {name} takes no volumes now: {why}", about)
-    if not has_free_space(home, node):
-        needed, free = format_size(volume_size(home), 3), format_size(node.description.room or 0, 3)
-        raise Conflict(
-            f"node {name} has no room for the volume: it takes {needed}, about {free} may be used there", about
+        reason = (
+            f"it is in state {state}" if state != "active" else "it has an earlier release of Shoal: upgrade it first"
         )
-    for service, _ in pinned_volume_users(view, home.spec.name):
+        raise Conflict(f"node {name} takes no volumes now: {reason}", subject)
+    if not has_free_space(placement, node):
+        needed, free = format_size(volume_size(placement), 3), format_size(node.description.room or 0, 3)
+        raise Conflict(
+            f"node {name} has no room for the volume: it takes {needed}, about {free} may be used there", subject
+        )
+    for service, _ in pinned_volume_users(view, placement.spec.name):
         if not node_allows(node, service.spec.task_template):
             raise Conflict(
                 f"service {service.spec.name}, which uses the volume, may not run on node {name}: see its placement",
-                about,
+                subject,
             )
 
 
 def _volume_json(view: View, name: str, services: Iterable[str]) -> dict[str, Any]:
-    home = find_placement(view, name)
-    found = {node.id: node for node in view.find(Node, "volume", name)}
-    shown = {
+    placement = find_placement(view, name)
+    nodes = {node.id: node for node in view.find(Node, "volume", name)}
+    fields = {
         "Name": name,
-        "Home": _node_name_by_id(view, home.node_id) if home else "",
+        "Home": _node_name_by_id(view, placement.node_id) if placement else "",
         "Nodes": [
-            {"Name": node_name(node), "State": node.status.state} for node in sorted(found.values(), key=node_name)
+            {"Name": node_name(node), "State": node.status.state} for node in sorted(nodes.values(), key=node_name)
         ],
         "Services": sorted(services),
     }
-    return shown | (_placement_json(view, home) if home else {})
+    return fields | (_placement_json(view, placement) if placement else {})
 
 
-def _placement_json(view: View, home: VolumeHome) -> dict[str, Any]:
+def _placement_json(view: View, placement: VolumeHome) -> dict[str, Any]:
     """Serialize replication and backup status. `Wanted` is the desired replica count, and `Taken` is a replica's snapshot time."""
-    own = home.states.get(home.node_id, VolumeState())
-    copies = {id: home.states.get(id, VolumeState()) for id in (*home.copies, *home.states) if id != home.node_id}
+    primary = placement.states.get(placement.node_id, VolumeState())
+    replicas = {
+        id: placement.states.get(id, VolumeState())
+        for id in (*placement.copies, *placement.states)
+        if id != placement.node_id
+    }
     return {
-        "HomeID": home.node_id,
-        "Size": volume_size(home),
-        "Wanted": home.spec.copies,
+        "HomeID": placement.node_id,
+        "Size": volume_size(placement),
+        "Wanted": placement.spec.copies,
         "Copies": [
             {
                 "Node": _node_name_by_id(view, id),
                 "State": _node_state(view, id),
                 "Taken": state.taken if state.taken != EPOCH else None,
             }
-            for id, state in copies.items()
-            if id in home.copies or state.taken != EPOCH
+            for id, state in replicas.items()
+            if id in placement.copies or state.taken != EPOCH
         ],
         "Aside": [
             {"Node": _node_name_by_id(view, id), "Name": name}
-            for id, state in home.states.items()
+            for id, state in placement.states.items()
             for name in state.aside
         ],
-        "Moving": _node_name_by_id(view, home.moving),
-        "Closed": home.closed,
-        "Note": home.note,
+        "Moving": _node_name_by_id(view, placement.moving),
+        "Closed": placement.closed,
+        "Note": placement.note,
         "Trouble": next(
-            filter(None, (*(state.trouble for state in (own, *copies.values())), replica_shortage_reason(view, home))),
+            filter(
+                None,
+                (*(state.trouble for state in (primary, *replicas.values())), replica_shortage_reason(view, placement)),
+            ),
             "",
         ),
-        "Target": home.spec.backup.to if home.spec.backup else "",
-        "BackedUp": own.backed_up if own.backed_up != EPOCH else None,
-        "Saving": {"Since": own.saving, "Percent": own.saved} if own.saving != EPOCH else None,
+        "Target": placement.spec.backup.to if placement.spec.backup else "",
+        "BackedUp": primary.backed_up if primary.backed_up != EPOCH else None,
+        "Saving": {"Since": primary.saving, "Percent": primary.saved} if primary.saving != EPOCH else None,
     }
 
 
@@ -200,8 +209,8 @@ def _node_state(view: View, id: str) -> str:
 
 def _services_by_volume(view: View) -> dict[str, set[str]]:
     """Map each volume name to the names of the services that mount it."""
-    found: dict[str, set[str]] = {}
+    services: dict[str, set[str]] = {}
     for service in view.all(Service):
         for name in mounted_volume_names(view, service):
-            found.setdefault(name, set()).add(service.spec.name)
-    return found
+            services.setdefault(name, set()).add(service.spec.name)
+    return services

@@ -50,37 +50,37 @@ class WatchApi(Endpoints):
         return await http.stream_response(request, self._stream_updates(), "application/x-ndjson")
 
     async def _stream_updates(self) -> AsyncGenerator[bytes, None]:
-        context, asker = self._context, caller.current()
+        context, user = self._context, caller.current()
         events, view = context.store.watch(), context.view
-        told, services = (
+        errors, services = (
             node_network_errors(view),
             {service.id: summarize_service(view, service) for service in view.all(Service)},
         )
-        async for piece in _stream_snapshot(view, told, services.values()):
-            yield piece
-        beat = _loop_time() + KEEPALIVE_INTERVAL
+        async for chunk in _stream_snapshot(view, errors, services.values()):
+            yield chunk
+        deadline = _loop_time() + KEEPALIVE_INTERVAL
         while True:
             try:
-                async with asyncio.timeout_at(beat):
+                async with asyncio.timeout_at(deadline):
                     event = await anext(events)
             except TimeoutError:
-                view, beat = context.view, _loop_time() + KEEPALIVE_INTERVAL
-                before, told = told, node_network_errors(view)
+                view, deadline = context.view, _loop_time() + KEEPALIVE_INTERVAL
+                previous, errors = errors, node_network_errors(view)
                 nodes = [
-                    summarize_node(node, told[node.id])
+                    summarize_node(node, errors[node.id])
                     for node in view.all(Node)
-                    if told[node.id] != before.get(node.id)
+                    if errors[node.id] != previous.get(node.id)
                 ]
-                unsure = [id for id, service in services.items() if service.health.state != HEALTHY]
-                found = {"nodes": nodes, "services": _refresh_service_summaries(view, unsure, services)}
+                unhealthy = [id for id, service in services.items() if service.health.state != HEALTHY]
+                updates = {"nodes": nodes, "services": _refresh_service_summaries(view, unhealthy, services)}
                 yield (
-                    _encode_line("change", revision=view.revision, **found)
-                    if any(found.values())
+                    _encode_line("change", revision=view.revision, **updates)
+                    if any(updates.values())
                     else _encode_line("still")
                 )
             else:
-                event = event_for_caller(context.store.view(), asker, event)
-                if changed := summarize_commit(context.view, event, told, services):
+                event = event_for_caller(context.store.view(), user, event)
+                if changed := summarize_commit(context.view, event, errors, services):
                     yield _encode_line("change", revision=event.revision, **changed)
 
 
@@ -89,83 +89,86 @@ def _loop_time() -> float:
 
 
 def _refresh_service_summaries(
-    view: View, ids: Iterable[str], known: dict[str, ServiceSummary]
+    view: View, ids: Iterable[str], last_sent: dict[str, ServiceSummary]
 ) -> list[ServiceSummary]:
-    """Return the summaries of these services that differ from `known`, and update `known`."""
-    found = {id: summarize_service(view, service) for id in ids if (service := view.get(Service, id))}
-    news = {id: service for id, service in found.items() if service != known.get(id)}
-    known.update(news)
-    return [*news.values()]
+    """Return the summaries of these services that differ from `last_sent`, and update `last_sent`."""
+    current = {id: summarize_service(view, service) for id in ids if (service := view.get(Service, id))}
+    changed = {id: service for id, service in current.items() if service != last_sent.get(id)}
+    last_sent.update(changed)
+    return [*changed.values()]
 
 
 async def _stream_snapshot(
-    view: View, told: dict[str, str], services: Iterable[ServiceSummary]
+    view: View, errors: dict[str, str], services: Iterable[ServiceSummary]
 ) -> AsyncIterator[bytes]:
     """Yield the snapshot line in chunks, letting other requests run in between. Concurrent changes follow in later lines."""
     tasks = iter(list(view.all(Task)))
-    nodes = [summarize_node(node, told[node.id]) for node in view.all(Node)]
+    nodes = [summarize_node(node, errors[node.id]) for node in view.all(Node)]
     names = {*view.sizes(Service, "stack"), *(stack.spec.name for stack in view.all(Stack))}
     stacks = [summarize_stack(view, name) for name in sorted(names)]
     head = _encode(
         {"type": "all", "revision": view.revision, "nodes": nodes, "services": [*services], "stacks": stacks}
     )
     yield head[:-1] + b',"tasks":['
-    before = b""
-    while piece := list(islice(tasks, _BATCH_SIZE)):
-        waited = cache(start_wait_reason)
-        yield before + _encode([summarize_task(task, task_status_message(view, task, waited)) for task in piece])[1:-1]
-        before = b","
+    separator = b""
+    while batch := list(islice(tasks, _BATCH_SIZE)):
+        wait_reason = cache(start_wait_reason)
+        yield (
+            separator
+            + _encode([summarize_task(task, task_status_message(view, task, wait_reason)) for task in batch])[1:-1]
+        )
+        separator = b","
         await asyncio.sleep(0)
     yield b"]}\n"
 
 
 def summarize_commit(
-    view: View, event: Event, told: Mapping[str, str], services: dict[str, ServiceSummary]
+    view: View, event: Event, errors: Mapping[str, str], services: dict[str, ServiceSummary]
 ) -> dict[str, Any]:
     """Return the summaries that a commit changed or removed, or an empty dict.
 
-    `told` maps node IDs to their error messages, and `services` holds the summaries that were sent last.
+    `errors` maps node IDs to their error messages, and `services` holds the summaries that were sent last.
     """
-    found: defaultdict[str, list[Summary]] = defaultdict(list)
-    gone: defaultdict[str, list[str]] = defaultdict(list)
-    waited, concerned = cache(start_wait_reason), set[str]()
+    updated: defaultdict[str, list[Summary]] = defaultdict(list)
+    removed: defaultdict[str, list[str]] = defaultdict(list)
+    wait_reason, affected = cache(start_wait_reason), set[str]()
 
     def summarize(object: StoredObject | None) -> Summary | None:
         match object:
             case Node():
-                return summarize_node(object, told.get(object.id, ""))
+                return summarize_node(object, errors.get(object.id, ""))
             case Task():
-                return summarize_task(object, task_status_message(view, object, waited))
+                return summarize_task(object, task_status_message(view, object, wait_reason))
         return None
 
-    for changed in event.changes:
-        kind, after = f"{type(changed.object).__name__.lower()}s", summarize(changed.after)
-        if after is not None and after != summarize(changed.before):
-            found[kind].append(after)
-            if isinstance(changed.object, Node):
-                concerned |= {task.service_id for task in view.find(Task, "node", changed.object.id)}
-        elif changed.after is None and isinstance(changed.object, Node | Service | Task):
-            gone[kind].append(changed.object.id)
-            services.pop(changed.object.id, None)
-        match changed.object:
+    for change in event.changes:
+        kind, after = f"{type(change.object).__name__.lower()}s", summarize(change.after)
+        if after is not None and after != summarize(change.before):
+            updated[kind].append(after)
+            if isinstance(change.object, Node):
+                affected |= {task.service_id for task in view.find(Task, "node", change.object.id)}
+        elif change.after is None and isinstance(change.object, Node | Service | Task):
+            removed[kind].append(change.object.id)
+            services.pop(change.object.id, None)
+        match change.object:
             case Service(id=id) | Task(service_id=id):
-                concerned.add(id)
-    if news := _refresh_service_summaries(view, concerned, services):
-        found["services"] = [*news]
+                affected.add(id)
+    if summaries := _refresh_service_summaries(view, affected, services):
+        updated["services"] = [*summaries]
     for name in sorted(_affected_stacks(event)):
         if (stack := summarize_stack(view, name)) is None:
-            gone["stacks"].append(name)
+            removed["stacks"].append(name)
         else:
-            found["stacks"].append(stack)
-    return {**found, "gone": gone} if gone else found
+            updated["stacks"].append(stack)
+    return {**updated, "gone": removed} if removed else updated
 
 
 def _affected_stacks(event: Event) -> set[str]:
     """Return the names of stacks that a commit deployed or removed, or that gained or lost a service."""
     names = set()
-    for changed in event.changes:
-        before, after = (_owning_stack(object) for object in (changed.before, changed.after))
-        if before != after or isinstance(changed.object, Stack):
+    for change in event.changes:
+        before, after = (_owning_stack(object) for object in (change.before, change.after))
+        if before != after or isinstance(change.object, Stack):
             names |= {before, after}
     return names - {""}
 

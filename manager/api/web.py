@@ -30,19 +30,19 @@ class WebRoutesApi(Endpoints):
 
     async def list(self, request: web.Request) -> web.Response:
         """List the routes of the services that the caller is allowed to see."""
-        names = self._context.names
+        checker = self._context.names
         services = sorted(self._context.view.all(Service), key=lambda service: service.spec.name)
-        found = [(service, address) for service in services for address in all_routes(service.spec)]
-        hosts = {host for _, address in found for host in (address.host, *address.also)}
-        await names.recheck_failed(self._context.store.view(), hosts)
-        return http.json_response([self._route_json(*one) for one in found])
+        routes = [(service, route) for service in services for route in all_routes(service.spec)]
+        hosts = {host for _, route in routes for host in (route.host, *route.also)}
+        await checker.recheck_failed(self._context.store.view(), hosts)
+        return http.json_response([self._route_json(*pair) for pair in routes])
 
     async def wait_until_ready(self, request: web.Request) -> web.Response:
         """Respond when all nodes have applied the current routing state, or after a few seconds."""
         await self._context.dispatcher.wait_for_endpoints_applied()
         return http.json_response({})
 
-    def _route_json(self, service: Service, address: WebRoute) -> dict[str, Any]:
+    def _route_json(self, service: Service, route: WebRoute) -> dict[str, Any]:
         """Serialize a route.
 
         `Troubles` lists its errors, ending with the per-node errors that are also in `Nodes`. `Steps` maps some errors to a
@@ -50,43 +50,45 @@ class WebRoutesApi(Endpoints):
         issued.
         """
         view = self._context.store.view()
-        known = view.all(WebCertificate) if needs_acme_certificate(address) else ()
-        certificate = next((one for one in known if covers_hostname(one.spec.names, address.host)), None)
-        found = web_details.route_certificate(view, address, certificate, self._context.vault.unseal_secret)
-        troubles = [
-            *_route_errors(view, service, address, certificate),
-            *web_details.custom_certificate_errors(view, address, found),
+        candidates = view.all(WebCertificate) if needs_acme_certificate(route) else ()
+        certificate = next(
+            (candidate for candidate in candidates if covers_hostname(candidate.spec.names, route.host)), None
+        )
+        parsed = web_details.route_certificate(view, route, certificate, self._context.vault.unseal_secret)
+        errors = [
+            *_route_errors(view, service, route, certificate),
+            *web_details.custom_certificate_errors(view, route, parsed),
         ]
-        names = self._context.names.problems_for(address)
+        dns_errors = self._context.names.problems_for(route)
         nodes = {
             node_name(node): node.description.web
             for node in view.all(Node)
             if node.description.web and node.status.state != "down"
         }
-        away = {f"node {name}: {trouble}": web_details.PORT_CONFLICT_HINT for name, trouble in nodes.items()}
+        node_errors = {f"node {name}: {error}": web_details.PORT_CONFLICT_HINT for name, error in nodes.items()}
         return {
-            "Address": address.host_path,
-            "URL": address.url,
-            "Shown": replace(address, host=display_hostname(address.host)).url,
+            "Address": route.host_path,
+            "URL": route.url,
+            "Shown": replace(route, host=display_hostname(route.host)).url,
             "Service": service.spec.name,
             "ServiceID": service.id,
-            "Port": address.port or _exposed_port(view, service),
-            "Settings": web_details.route_settings_json(view, address),
-            "Certificate": web_details.certificate_json(found, certificate) if found else None,
-            "Pending": needs_acme_certificate(address)
+            "Port": route.port or _exposed_port(view, service),
+            "Settings": web_details.route_settings_json(view, route),
+            "Certificate": web_details.certificate_json(parsed, certificate) if parsed else None,
+            "Pending": needs_acme_certificate(route)
             and not (certificate and (certificate.chain or certificate.trouble)),
-            "Until": datetime.fromtimestamp(found.not_after, UTC) if found else None,
-            "Troubles": [*troubles, *names, *away],
-            "Steps": {**names, **away},
+            "Until": datetime.fromtimestamp(parsed.not_after, UTC) if parsed else None,
+            "Troubles": [*errors, *dns_errors, *node_errors],
+            "Steps": {**dns_errors, **node_errors},
             "Nodes": nodes,
         }
 
 
 def service_urls(view: View, service: Service) -> list[str]:
     """Return the URLs of the service's routes, or an empty list if no node has a working proxy."""
-    found = all_routes(service.spec)
-    leads = found and any(node.status.state != "down" and not node.description.web for node in view.all(Node))
-    return [address.url for address in found] if leads else []
+    routes = all_routes(service.spec)
+    routable = routes and any(node.status.state != "down" and not node.description.web for node in view.all(Node))
+    return [route.url for route in routes] if routable else []
 
 
 def _exposed_port(view: View, service: Service) -> int:
@@ -94,21 +96,21 @@ def _exposed_port(view: View, service: Service) -> int:
     return max((task.status.web_port for task in view.find(Task, "service", service.id)), default=0)
 
 
-def _route_errors(view: View, service: Service, address: WebRoute, certificate: WebCertificate | None) -> Iterator[str]:
-    runs = [task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING]
-    sleeps = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
-    if not (runs or sleeps or address.redirect):
-        why = assess_health(view, service).why
-        yield f"no task is ready: {why}" if why else "no task runs"
-    elif not (address.port or _exposed_port(view, service) or address.redirect or sleeps):
-        yield f"its image exposes no TCP port, or several: name one, as {address.host}:8000{address.path}"
-    if address.raw:
-        refusals = (node.description.raw_refusals.get(address.host_path) for node in view.all(Node))
+def _route_errors(view: View, service: Service, route: WebRoute, certificate: WebCertificate | None) -> Iterator[str]:
+    running = [task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING]
+    asleep = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
+    if not (running or asleep or route.redirect):
+        reason = assess_health(view, service).why
+        yield f"no task is ready: {reason}" if reason else "no task runs"
+    elif not (route.port or _exposed_port(view, service) or route.redirect or asleep):
+        yield f"its image exposes no TCP port, or several: name one, as {route.host}:8000{route.path}"
+    if route.raw:
+        refusals = (node.description.raw_refusals.get(route.host_path) for node in view.all(Node))
         yield from (f"its raw lines are left out: {refusal}" for refusal in sorted({*filter(None, refusals)}))
-    if needs_acme_certificate(address) and not (certificate and certificate.chain):
+    if needs_acme_certificate(route) and not (certificate and certificate.chain):
         yield (certificate.trouble if certificate else "") or "its certificate is on the way"
     elif certificate and certificate.trouble:
         yield f"its certificate could not be renewed: {certificate.trouble}"
-    for other in view.find(Service, "web", address.host_path):
-        if other.id != service.id and not address.weight:  # label routes were enabled after both services existed
+    for other in view.find(Service, "web", route.host_path):
+        if other.id != service.id and not route.weight:  # label routes were enabled after both services existed
             yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} has this address, too"

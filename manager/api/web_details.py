@@ -18,59 +18,62 @@ from manager.store.base import View
 PORT_CONFLICT_HINT = "free what it names, or let DNS name other nodes alone; `ss -lntp` there shows who listens"
 
 
-def route_settings_json(view: View, address: WebRoute) -> dict[str, Any]:
+def route_settings_json(view: View, route: WebRoute) -> dict[str, Any]:
     """Serialize the settings that differ from the defaults. Secrets and configs appear by name, and passwords are removed."""
-    shown = replace(
-        address,
+    redacted = replace(
+        route,
         host="",
         path="",
         port=0,
-        certificate=_secret_or_config_name(view, address.certificate),
-        accounts=_secret_or_config_name(view, address.accounts),
-        users=[user.partition(":")[0] for user in address.users],
-        errors={status: _secret_or_config_name(view, id) for status, id in address.errors.items()},
+        certificate=_secret_or_config_name(view, route.certificate),
+        accounts=_secret_or_config_name(view, route.accounts),
+        users=[user.partition(":")[0] for user in route.users],
+        errors={status: _secret_or_config_name(view, id) for status, id in route.errors.items()},
     )
-    found: dict[str, Any] = msgspec.to_builtins(shown)
-    return found
+    settings: dict[str, Any] = msgspec.to_builtins(redacted)
+    return settings
 
 
 def _secret_or_config_name(view: View, id: str) -> str:
-    found = view.get(Secret, id) or view.get(Config, id)
-    return found.spec.name if found else id
+    obj = view.get(Secret, id) or view.get(Config, id)
+    return obj.spec.name if obj else id
 
 
 def route_certificate(
-    view: View, address: WebRoute, known: WebCertificate | None, reveal: Callable[[Secret], Secret]
+    view: View, route: WebRoute, acme: WebCertificate | None, unseal: Callable[[Secret], Secret]
 ) -> Certificate | None:
-    """Return the ACME certificate `known`, or else the route's custom certificate, or None if there is none yet."""
+    """Return the ACME certificate `acme`, or else the route's custom certificate, or None if there is none yet."""
     try:
-        return Certificate.from_pem(known.chain if known else _custom_certificate_pem(view, address, reveal))
+        return Certificate.from_pem(acme.chain if acme else _custom_certificate_pem(view, route, unseal))
     except (InvalidArgument, Unavailable):
         return None
 
 
-def _custom_certificate_pem(view: View, address: WebRoute, reveal: Callable[[Secret], Secret]) -> str:
-    secret = view.get(Secret, address.certificate)
-    return reveal(secret).spec.data.decode(errors="replace") if secret else ""
+def _custom_certificate_pem(view: View, route: WebRoute, unseal: Callable[[Secret], Secret]) -> str:
+    secret = view.get(Secret, route.certificate)
+    return unseal(secret).spec.data.decode(errors="replace") if secret else ""
 
 
-def certificate_json(found: Certificate, known: WebCertificate | None) -> dict[str, Any]:
+def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> dict[str, Any]:
     """Serialize a certificate's issuer, validity period and next renewal time."""
     return {
-        "Issuer": format_x509_name(found.issuer),
-        "Since": datetime.fromtimestamp(found.not_before, UTC),
-        "Until": datetime.fromtimestamp(found.not_after, UTC),
-        "Renewal": max(known.renew_at, known.next_try) if known else None,
+        "Issuer": format_x509_name(certificate.issuer),
+        "Since": datetime.fromtimestamp(certificate.not_before, UTC),
+        "Until": datetime.fromtimestamp(certificate.not_after, UTC),
+        "Renewal": max(acme.renew_at, acme.next_try) if acme else None,
     }
 
 
-def custom_certificate_errors(view: View, address: WebRoute, found: Certificate | None) -> Iterator[str]:
+def custom_certificate_errors(view: View, route: WebRoute, certificate: Certificate | None) -> Iterator[str]:
     """Yield errors if the route's custom certificate is invalid or expiring. The cluster does not renew it."""
-    if not address.certificate:
+    if not route.certificate:
         return
-    secret = f"secret {_secret_or_config_name(view, address.certificate)}"
-    if found is None:
+    secret = f"secret {_secret_or_config_name(view, route.certificate)}"
+    if certificate is None:
         yield f"{secret} has no certificate: its chain and its key are needed, in PEM"
     else:
-        step = "name a secret with a new one"
-        yield from (f"{one.text}: {one.next}" for one in expiry_findings(secret, found, view.now.timestamp(), step))
+        hint = "name a secret with a new one"
+        yield from (
+            f"{finding.text}: {finding.next}"
+            for finding in expiry_findings(secret, certificate, view.now.timestamp(), hint)
+        )

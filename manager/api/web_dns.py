@@ -35,8 +35,8 @@ class HostnameProblem(NamedTuple):
 
 def resolve_host(host: str) -> list[str]:
     """Resolve a hostname to its IP addresses. This blocks. Raises OSError."""
-    found = socket.getaddrinfo(host, HTTP_PORT, type=socket.SOCK_STREAM)
-    return [*dict.fromkeys(str(address[0]) for *_, address in found)]
+    records = socket.getaddrinfo(host, HTTP_PORT, type=socket.SOCK_STREAM)
+    return [*dict.fromkeys(str(address[0]) for *_, address in records)]
 
 
 class HostnameChecker:
@@ -48,75 +48,78 @@ class HostnameChecker:
         self._last_recheck_time = 0.0
 
     async def check_hosts(self, view: View, hosts: Iterable[str]) -> None:
-        """Check all of `hosts`."""
-        late = HostnameProblem("there was no time to look where the name leads", "run `shoal doctor` again", UNKNOWN)
-        self.problems |= dict.fromkeys(await self._check_with_timeout(view, hosts, CHECK_TIMEOUT), late)
+        timed_out = HostnameProblem(
+            "there was no time to look where the name leads", "run `shoal doctor` again", UNKNOWN
+        )
+        self.problems |= dict.fromkeys(await self._check_with_timeout(view, hosts, CHECK_TIMEOUT), timed_out)
 
     async def recheck_failed(self, view: View, hosts: Collection[str]) -> None:
         """Recheck the hosts that failed before, so that a fix shows up quickly."""
-        troubled = [host for host in self.problems if host in hosts]
-        if troubled and time.monotonic() >= self._last_recheck_time + RECHECK_INTERVAL:
+        failed = [host for host in self.problems if host in hosts]
+        if failed and time.monotonic() >= self._last_recheck_time + RECHECK_INTERVAL:
             self._last_recheck_time = time.monotonic()
-            await self._check_with_timeout(view, troubled, PROBE_TIMEOUT)
+            await self._check_with_timeout(view, failed, PROBE_TIMEOUT)
 
-    async def _check_with_timeout(self, view: View, hosts: Iterable[str], patience: float) -> Iterable[str]:
-        """Check `hosts` concurrently, and return those still unchecked after `patience` seconds."""
-        proxies, free, left = (
+    async def _check_with_timeout(self, view: View, hosts: Iterable[str], timeout: float) -> Iterable[str]:
+        """Check `hosts` concurrently, and return those still unchecked after `timeout` seconds."""
+        prober, semaphore, pending = (
             ProxyProber.from_view(view),
             asyncio.Semaphore(MAX_CONCURRENT_CHECKS),
             dict.fromkeys(hosts),
         )
 
         async def check_one(host: str) -> None:
-            async with free:
-                trouble = await self._check_host(host.replace("*", "shoal"), proxies)
-            del left[host]
+            async with semaphore:
+                problem = await self._check_host(host.replace("*", "shoal"), prober)
+            del pending[host]
             self.problems.pop(host, None)
-            if trouble:
-                self.problems[host] = trouble
+            if problem:
+                self.problems[host] = problem
 
         with suppress(TimeoutError):
-            async with asyncio.timeout(patience):
-                await asyncio.gather(*map(check_one, [*left]))
-        return left
+            async with asyncio.timeout(timeout):
+                await asyncio.gather(*map(check_one, [*pending]))
+        return pending
 
-    def problems_for(self, address: WebRoute) -> dict[str, str]:
+    def problems_for(self, route: WebRoute) -> dict[str, str]:
         """Map each known problem with the route's hostnames to its suggested fix."""
-        known = {host: self.problems[host] for host in (address.host, *address.also) if host in self.problems}
-        return {f"{host}: {trouble.text}": trouble.step for host, trouble in known.items() if trouble.level != UNKNOWN}
+        problems = {host: self.problems[host] for host in (route.host, *route.also) if host in self.problems}
+        return {
+            f"{host}: {problem.text}": problem.step for host, problem in problems.items() if problem.level != UNKNOWN
+        }
 
-    async def _check_host(self, host: str, proxies: ProxyProber) -> HostnameProblem | None:
+    async def _check_host(self, host: str, prober: ProxyProber) -> HostnameProblem | None:
         try:
             async with asyncio.timeout(PROBE_TIMEOUT):
-                found = await asyncio.wrap_future(run_in_daemon_thread(partial(self._resolve, host), "names"))
+                addresses = await asyncio.wrap_future(run_in_daemon_thread(partial(self._resolve, host), "names"))
         except (OSError, UnicodeError) as error:
-            return _lookup_problem(error, proxies)
-        for place in found:
-            if is_link_scoped(place):
+            return _lookup_problem(error, prober)
+        for address in addresses:
+            if is_link_scoped(address):
                 return HostnameProblem(
-                    f"the name leads to {place}, which is no address for others", _suggest_fix(place, proxies)
+                    f"the name leads to {address}, which is no address for others", _suggest_fix(address, prober)
                 )
-            if why := await proxies.probe(place, host):
-                return HostnameProblem(f"the name leads to {place}, where {why}", _suggest_fix(place, proxies))
+            if reason := await prober.probe(address, host):
+                return HostnameProblem(f"the name leads to {address}, where {reason}", _suggest_fix(address, prober))
         return None
 
 
-def _lookup_problem(error: Exception, proxies: ProxyProber) -> HostnameProblem:
+def _lookup_problem(error: Exception, prober: ProxyProber) -> HostnameProblem:
     if getattr(error, "errno", None) in _NAME_NOT_FOUND_ERRORS:
-        return HostnameProblem("DNS does not know the name", _dns_hint(proxies))
-    step = "`cat /etc/resolv.conf` there shows the DNS servers: one of them has to answer"
+        return HostnameProblem("DNS does not know the name", _dns_hint(prober))
+    hint = "`cat /etc/resolv.conf` there shows the DNS servers: one of them has to answer"
     return HostnameProblem(
-        f"the name could not be looked up on a manager's machine: {describe_request_error(error)}", step, UNKNOWN
+        f"the name could not be looked up on a manager's machine: {describe_request_error(error)}", hint, UNKNOWN
     )
 
 
-def _suggest_fix(place: str, proxies: ProxyProber) -> str:
-    if place in proxies.nodes:
-        return f"that is node {proxies.nodes[place]}: open ports {HTTP_PORT} and {HTTPS_PORT}/TCP there"
-    return f"{_dns_hint(proxies)}; some routers do not answer their own network: then try the address from elsewhere"
+def _suggest_fix(address: str, prober: ProxyProber) -> str:
+    if address in prober.nodes:
+        return f"that is node {prober.nodes[address]}: open ports {HTTP_PORT} and {HTTPS_PORT}/TCP there"
+    return f"{_dns_hint(prober)}; some routers do not answer their own network: then try the address from elsewhere"
 
 
-def _dns_hint(proxies: ProxyProber) -> str:
-    known = sorted(proxies.nodes)
-    nodes = ", ".join(known[:_MAX_LISTED_NODES]) + (", …" if len(known) > _MAX_LISTED_NODES else "")
+def _dns_hint(prober: ProxyProber) -> str:
+    addresses = sorted(prober.nodes)
+    nodes = ", ".join(addresses[:_MAX_LISTED_NODES]) + (", …" if len(addresses) > _MAX_LISTED_NODES else "")
     return f"let DNS name your nodes ({nodes}), or what leads ports {HTTP_PORT} and {HTTPS_PORT} to them"

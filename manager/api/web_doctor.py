@@ -23,42 +23,42 @@ from manager.store.base import View
 CA_REQUEST_TIMEOUT = 10.0  # seconds
 
 
-async def check_web_routes(view: View, nodes: Sequence[Node], names: HostnameChecker) -> list[Finding]:
+async def check_web_routes(view: View, nodes: Sequence[Node], checker: HostnameChecker) -> list[Finding]:
     """Check DNS, proxy ports and the CA. Skip the checks if all hostnames are local-only."""
-    addresses = [address for service in services_with_routes(view) for address in explicit_routes(service.spec)]
-    hosts = {host for address in addresses for host in (address.host, *address.also) if not is_private_hostname(host)}
+    routes = [route for service in services_with_routes(view) for route in explicit_routes(service.spec)]
+    hosts = {host for route in routes for host in (route.host, *route.also) if not is_private_hostname(host)}
     if not hosts:
         return []
-    proxies = ProxyProber.from_view(view)
-    asked: list[Awaitable[list[Finding]]] = [_check_hostnames(view, sorted(hosts), names)]
-    asked += [_check_proxy_ports(node, proxies) for node in nodes if node.status.addr and not node.description.web]
-    if acme_hostnames(addresses):
+    prober = ProxyProber.from_view(view)
+    checks: list[Awaitable[list[Finding]]] = [_check_hostnames(view, sorted(hosts), checker)]
+    checks += [_check_proxy_ports(node, prober) for node in nodes if node.status.addr and not node.description.web]
+    if acme_hostnames(routes):
         config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
-        asked.append(check_acme_ca(config))
-    return [finding for found in await asyncio.gather(*asked) for finding in found]
+        checks.append(check_acme_ca(config))
+    return [finding for findings in await asyncio.gather(*checks) for finding in findings]
 
 
-async def _check_hostnames(view: View, hosts: Sequence[str], names: HostnameChecker) -> list[Finding]:
-    await names.check_hosts(view, hosts)
-    troubled = [host for host in hosts if host in names.problems]
+async def _check_hostnames(view: View, hosts: Sequence[str], checker: HostnameChecker) -> list[Finding]:
+    await checker.check_hosts(view, hosts)
+    failed = [host for host in hosts if host in checker.problems]
     return [
         Finding(
-            level=trouble.level,
+            level=problem.level,
             topic="web",
-            text=f"{summarize_names([host for host in troubled if names.problems[host] == trouble])}: {trouble.text}",
-            next=trouble.step,
+            text=f"{summarize_names([host for host in failed if checker.problems[host] == problem])}: {problem.text}",
+            next=problem.step,
         )
-        for trouble in dict.fromkeys(names.problems[host] for host in troubled)
+        for problem in dict.fromkeys(checker.problems[host] for host in failed)
     ]
 
 
-async def _check_proxy_ports(node: Node, proxies: ProxyProber) -> list[Finding]:
+async def _check_proxy_ports(node: Node, prober: ProxyProber) -> list[Finding]:
     """Check that the node's proxy is reachable. The node itself reports port conflicts."""
-    if not (closed := await proxies.probe_node_ports(node.status.addr)):
+    if not (errors := await prober.probe_node_ports(node.status.addr)):
         return []
-    text = f"web addresses do not answer at this node: {' and '.join(closed)}"
-    step = f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP there, or let DNS name other nodes alone"
-    return [Finding(level=WARNING, topic="web", text=text, next=step, node=node_name(node))]
+    text = f"web addresses do not answer at this node: {' and '.join(errors)}"
+    hint = f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP there, or let DNS name other nodes alone"
+    return [Finding(level=WARNING, topic="web", text=text, next=hint, node=node_name(node))]
 
 
 async def check_acme_ca(config: WebConfig) -> list[Finding]:
@@ -66,22 +66,22 @@ async def check_acme_ca(config: WebConfig) -> list[Finding]:
     tls = tls_trust.create_client_context()
     if config.roots:
         tls.load_verify_locations(cadata=config.roots)
-    limit, began = aiohttp.ClientTimeout(total=CA_REQUEST_TIMEOUT), time.time()
+    timeout, sent_at = aiohttp.ClientTimeout(total=CA_REQUEST_TIMEOUT), time.time()
     try:
         async with (
-            aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=limit, trust_env=True) as session,
+            aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=timeout, trust_env=True) as session,
             session.get(config.directory_url) as response,
         ):
             date = response.headers.get("Date", "")
-            return [*_check_clock_skew(date, began, time.time())]
+            return [*_check_clock_skew(date, sent_at, time.time())]
     except (aiohttp.ClientError, OSError, ValueError) as error:
         text = f"this manager does not reach the authority for certificates, {config.directory_url}: {describe_request_error(error)}"
-        step = "look at its clock, and let managers connect there; `shoal web update --acme` names another authority"
-        return [Finding(level=WARNING, topic="web", text=text, next=step)]
+        hint = "look at its clock, and let managers connect there; `shoal web update --acme` names another authority"
+        return [Finding(level=WARNING, topic="web", text=text, next=hint)]
 
 
-def _check_clock_skew(date: str, asked: float, answered: float) -> Iterator[Finding]:
+def _check_clock_skew(date: str, sent_at: float, received_at: float) -> Iterator[Finding]:
     """Report clock skew against an HTTP Date header, which is truncated to whole seconds (RFC 9110, 5.6.7)."""
     if date:
-        theirs = parsedate_to_datetime(date).timestamp()
-        yield from clock_skew_findings(asked - theirs - 1, theirs - answered, "the certificate authority's")
+        ca_time = parsedate_to_datetime(date).timestamp()
+        yield from clock_skew_findings(sent_at - ca_time - 1, ca_time - received_at, "the certificate authority's")

@@ -43,51 +43,51 @@ class ProxyProber(NamedTuple):
     @classmethod
     def from_view(cls, view: View) -> ProxyProber:
         config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
-        there = (node for node in view.all(Node) if node.status.state != "down" and node.status.addr)
-        nodes = {node.status.addr: node_name(node) for node in there}
+        live = (node for node in view.all(Node) if node.status.state != "down" and node.status.addr)
+        nodes = {node.status.addr: node_name(node) for node in live}
         return cls(cluster_marker(view), nodes, config.trusted if config.proxy_protocol else ())
 
-    async def probe(self, place: str, host: str, port: int = HTTP_PORT) -> str:
-        """Request `host` from the address `place`. Return "" if one of the cluster's proxies responds, or else an error message."""
+    async def probe(self, address: str, host: str, port: int = HTTP_PORT) -> str:
+        """Request `host` from `address`. Return "" if one of the cluster's proxies responds, or else an error message."""
         try:
             async with asyncio.timeout(PROBE_TIMEOUT):
-                said = await self._fetch_response(place, host, port)
+                response = await self._fetch_response(address, host, port)
         except OSError as error:
             if error.errno == errno.ENETUNREACH:  # this host may lack IPv6 while clients have it
                 return ""
             return _connect_error_message(port, error)
-        if self.mark in said:
+        if self.mark in response:
             return ""
-        if port == HTTP_PORT and f"location: https://{host}/" in said.lower():
-            return await self.probe(place, host, HTTPS_PORT)
+        if port == HTTP_PORT and f"location: https://{host}/" in response.lower():
+            return await self.probe(address, host, HTTPS_PORT)
         return f"another server answers at port {port}"
 
-    async def probe_node_ports(self, place: str) -> list[str]:
+    async def probe_node_ports(self, address: str) -> list[str]:
         """Return an error message for each of a node's proxy ports that fails the probe."""
         try:
             async with asyncio.timeout(PROBE_TIMEOUT):
-                _, writer = await asyncio.open_connection(place, HTTPS_PORT)
+                _, writer = await asyncio.open_connection(address, HTTPS_PORT)
             writer.transport.abort()
-            secure = ""
+            https_error = ""
         except OSError as error:
-            secure = _connect_error_message(HTTPS_PORT, error)
-        return [why for why in (await self.probe(place, place), secure) if why]
+            https_error = _connect_error_message(HTTPS_PORT, error)
+        return [message for message in (await self.probe(address, address), https_error) if message]
 
-    async def _fetch_response(self, place: str, host: str, port: int) -> str:
+    async def _fetch_response(self, address: str, host: str, port: int) -> str:
         tls = _unverified_tls_context() if port == HTTPS_PORT else None
-        reader, writer = await asyncio.open_connection(place, port, ssl=tls, server_hostname=host if tls else None)
+        reader, writer = await asyncio.open_connection(address, port, ssl=tls, server_hostname=host if tls else None)
         try:
-            if place in self.nodes and self._needs_proxy_header(writer.get_extra_info("sockname")[0]):
+            if address in self.nodes and self._needs_proxy_header(writer.get_extra_info("sockname")[0]):
                 writer.write(b"PROXY UNKNOWN\r\n")
             writer.write(_PROBE_REQUEST.format(f"[{host}]" if ":" in host else host).encode())
-            said = b""
+            response = b""
             while (
-                self.mark.encode() not in said
-                and len(said) < _MAX_RESPONSE_BYTES
-                and (more := await reader.read(_MAX_RESPONSE_BYTES))
+                self.mark.encode() not in response
+                and len(response) < _MAX_RESPONSE_BYTES
+                and (chunk := await reader.read(_MAX_RESPONSE_BYTES))
             ):
-                said += more
-            return said.decode(errors="replace")
+                response += chunk
+            return response.decode(errors="replace")
         finally:
             writer.transport.abort()
 
@@ -96,12 +96,12 @@ class ProxyProber(NamedTuple):
 
 
 def _connect_error_message(port: int, error: OSError) -> str:
-    why = (
+    reason = (
         os.strerror(error.errno)
         if error.errno and not isinstance(error, ssl.SSLError)
         else describe_request_error(error)
     )
-    return f"nothing answers at port {port} ({why})"
+    return f"nothing answers at port {port} ({reason})"
 
 
 def _unverified_tls_context() -> ssl.SSLContext:

@@ -45,9 +45,9 @@ class SyncSchedule(NamedTuple):
     at: float
 
 
-def schedule_next_sync(follow: GitOpsSource, failures: int, now: float) -> SyncSchedule:
-    every = follow.every / SECOND
-    return SyncSchedule(follow, failures, now + backoff_delay(failures, every, MAX_RETRY_DELAY))
+def schedule_next_sync(source: GitOpsSource, failures: int, now: float) -> SyncSchedule:
+    interval = source.every / SECOND
+    return SyncSchedule(source, failures, now + backoff_delay(failures, interval, MAX_RETRY_DELAY))
 
 
 class GitOpsController:
@@ -66,39 +66,39 @@ class GitOpsController:
             await store.wait_for_leadership(True)
             self._schedules.clear()
             async with asyncio.TaskGroup() as group:
-                under_way: dict[str, asyncio.Task[None]] = {}
+                running: dict[str, asyncio.Task[None]] = {}
                 while store.is_leader():
-                    under_way = {id: task for id, task in under_way.items() if not task.done()}
+                    running = {id: task for id, task in running.items() if not task.done()}
                     for stack in self.due_stacks():
-                        if stack.id not in under_way:
-                            under_way[stack.id] = group.create_task(self.sync_stack(stack), name="follow a repository")
+                        if stack.id not in running:
+                            running[stack.id] = group.create_task(self.sync_stack(stack), name="follow a repository")
                     await asyncio.sleep(POLL_INTERVAL)
-                for task in under_way.values():
+                for task in running.values():
                     task.cancel()
 
     def due_stacks(self) -> list[Stack]:
         followed = {stack.id: stack for stack in self._context.view.all(Stack) if stack.follow}
-        self._schedules = {id: turn for id, turn in self._schedules.items() if id in followed}
+        self._schedules = {id: schedule for id, schedule in self._schedules.items() if id in followed}
         return [stack for stack in followed.values() if self._is_due(stack)]
 
     def _is_due(self, stack: Stack) -> bool:
-        turn = self._schedules.get(stack.id)
-        return turn is None or turn.follow != stack.follow or self._clock() >= turn.at
+        schedule = self._schedules.get(stack.id)
+        return schedule is None or schedule.follow != stack.follow or self._clock() >= schedule.at
 
     async def sync_stack(self, stack: Stack) -> None:
         """Deploy the repository's latest commit, or record the error on the stack."""
         assert stack.follow is not None
-        trouble = ""
+        message = ""
         async with self._sync_slots:
             try:
                 await self._deploy(stack, await self._fetch(self._build_fetch_request(stack)))
             except ShoalError as error:
-                trouble = error.message
-        before = self._schedules.get(stack.id)
-        failures = before.failures if before and before.follow == stack.follow else 0
-        self._schedules[stack.id] = schedule_next_sync(stack.follow, failures + 1 if trouble else 0, self._clock())
-        if trouble != stack.trouble:
-            await self._record_error(stack, trouble)  # a successful deploy has already cleared the error
+                message = error.message
+        previous = self._schedules.get(stack.id)
+        failures = previous.failures if previous and previous.follow == stack.follow else 0
+        self._schedules[stack.id] = schedule_next_sync(stack.follow, failures + 1 if message else 0, self._clock())
+        if message != stack.trouble:
+            await self._record_error(stack, message)  # a successful deploy has already cleared the error
 
     def _build_fetch_request(self, stack: Stack) -> FetchProjectRequest:
         assert stack.follow is not None
@@ -115,26 +115,26 @@ class GitOpsController:
             cluster=auth_headers_by_registry(self._context.vault.unseal, [*self._context.view.all(RegistryAccount)]),
         )
 
-    async def _deploy(self, stack: Stack, found: FetchProjectResponse) -> None:
-        if found.deployment is None or stack.follow is None:
+    async def _deploy(self, stack: Stack, fetched: FetchProjectResponse) -> None:
+        if fetched.deployment is None or stack.follow is None:
             return
-        deployment = replace(found.deployment, by=stack.follow.url)
+        deployment = replace(fetched.deployment, by=stack.follow.url)
         prepared = await asyncio.to_thread(prepare_deployment, stack.spec.name, deployment)
         vault = self._context.vault
         caller.set_caller(Caller(mask_credentials(stack.follow.url), role="repository"))
-        audit.set_audit_action(f"deploy commit {found.commit}")
+        audit.set_audit_action(f"deploy commit {fetched.commit}")
         await self._context.transact(
-            lambda view: (deploy_commit(view, stack, found, prepared, vault), None), leading=True
+            lambda view: (deploy_commit(view, stack, fetched, prepared, vault), None), leading=True
         )
-        log.info("deployed from a repository", stack=stack.spec.name, commit=found.commit)
+        log.info("deployed from a repository", stack=stack.spec.name, commit=fetched.commit)
 
-    async def _record_error(self, stack: Stack, trouble: str) -> None:
-        if trouble:
-            log.warning("a repository cannot be followed", stack=stack.spec.name, reason=trouble)
+    async def _record_error(self, stack: Stack, message: str) -> None:
+        if message:
+            log.warning("a repository cannot be followed", stack=stack.spec.name, reason=message)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            now = stack_if_unchanged(view, stack)
-            return ([Put(replace(now, trouble=trouble))] if now and now.trouble != trouble else []), None
+            current = stack_if_unchanged(view, stack)
+            return ([Put(replace(current, trouble=message))] if current and current.trouble != message else []), None
 
         try:
             await self._context.transact(build, leading=True)

@@ -77,13 +77,13 @@ class MemberLiveness:
         """Yield the IDs of dead voters for which a reachable voter has joined since they became unreachable."""
         for member in members:
             since = self._unreachable_since.get(member.id, now)
-            later = [other for other in members if other.reachable and self._joined_at.get(other.id, since) > since]
-            if member.voter and now - since > self._replace_after and later:
+            newer = [other for other in members if other.reachable and self._joined_at.get(other.id, since) > since]
+            if member.voter and now - since > self._replace_after and newer:
                 yield member.id
 
 
 class MembershipController:
-    """Reconciles group membership. `dead` is the number of seconds after which an unreachable manager may be replaced."""
+    """Reconciles group membership. A manager may be replaced once it has been unreachable for the given number of seconds."""
 
     def __init__(
         self,
@@ -100,17 +100,17 @@ class MembershipController:
     async def run(self) -> None:
         while True:
             await self._store.wait_for_leadership(True)
-            watch = MemberLiveness(self._replace_after)
+            liveness = MemberLiveness(self._replace_after)
             while self._store.is_leader():
-                await self._reconcile(watch)
+                await self._reconcile(liveness)
                 await asyncio.sleep(POLL_INTERVAL)
 
-    async def _reconcile(self, watch: MemberLiveness) -> None:
+    async def _reconcile(self, liveness: MemberLiveness) -> None:
         members = self._group.members()
-        watch.observe(members, self._clock())
+        liveness.observe(members, self._clock())
         try:
             await self._publish_statuses(members)
-            await self._demote(watch.find_replaced(members, self._clock()))
+            await self._demote(liveness.find_replaced(members, self._clock()))
             for id in members_to_remove(self._store.view(), members):
                 log.info("a manager leaves the group", member=id)
                 await self._group.remove(id)
@@ -138,8 +138,8 @@ def members_to_remove(view: View, members: Iterable[Member]) -> list[str]:
     """Return the IDs of members whose node was removed or demoted, with the leader last. Empty while the store has no nodes."""
     if not view.count(Node):
         return []
-    found = [member for member in members if not _is_manager(view.get(Node, member.id))]
-    return [member.id for member in sorted(found, key=lambda member: member.leader)]
+    stale = [member for member in members if not _is_manager(view.get(Node, member.id))]
+    return [member.id for member in sorted(stale, key=lambda member: member.leader)]
 
 
 def _is_manager(node: Node | None) -> bool:
@@ -148,19 +148,19 @@ def _is_manager(node: Node | None) -> bool:
 
 def manager_status_updates(view: View, members: Iterable[Member]) -> Iterable[Put]:
     """Yield an update for each node whose `manager_status` differs from the group's view."""
-    known: Mapping[str, Member] = {member.id: member for member in members}
+    by_id: Mapping[str, Member] = {member.id: member for member in members}
     for node in view.all(Node):
-        if node.manager_status is None and node.id not in known:
+        if node.manager_status is None and node.id not in by_id:
             continue  # fast path for workers
-        wanted = _build_status(known.get(node.id), node.manager_status)
-        if node.manager_status != wanted:
-            yield Put(replace(node, manager_status=wanted))
+        status = _build_status(by_id.get(node.id), node.manager_status)
+        if node.manager_status != status:
+            yield Put(replace(node, manager_status=status))
 
 
-def _build_status(member: Member | None, before: ManagerStatus | None) -> ManagerStatus | None:
+def _build_status(member: Member | None, previous: ManagerStatus | None) -> ManagerStatus | None:
     """Build a member's status. Falls back to the previous address, which the group of a new cluster does not know yet."""
     if member is None:
         return None
     reachability = "reachable" if member.reachable else "unreachable"
-    addr = member.address or (before.addr if before else "")
+    addr = member.address or (previous.addr if previous else "")
     return ManagerStatus(leader=member.leader, reachability=reachability, addr=addr)

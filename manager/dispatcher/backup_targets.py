@@ -21,42 +21,42 @@ from manager.store.base import ObjectChange, View
 
 
 def target_for_node(
-    view: View, name: str, homes: Iterable[VolumeHome], node_id: str, unseal: Callable[[str, bytes], bytes]
+    view: View, name: str, placements: Iterable[VolumeHome], node_id: str, unseal: Callable[[str, bytes], bytes]
 ) -> Target | None:
     """Return the target as it is sent to a node, or None if the node does not need it.
 
-    `homes` are the placements that the node was sent.
+    `placements` are the placements that the node was sent.
     """
     if (target := find_backup_target(view, name)) is None:
         return None
-    keepers = [place.node_id for place in repository_nodes(view, target.spec)]
-    saves = any(node_id in (home.node_id, *home.copies) and name in target_names(home) for home in homes)
-    if not (saves or node_id in keepers):
+    hosts = [host.node_id for host in repository_nodes(view, target.spec)]
+    backs_up = any(node_id in (p.node_id, *p.copies) and name in target_names(p) for p in placements)
+    if not (backs_up or node_id in hosts):
         return None
-    found = unseal_backup_target(view, unseal, target)
-    if node_id in keepers[:1]:
-        plans = ((home.spec.name, home.spec.backup) for home in volumes_using_target(view, name))
-        return replace(found, keep={volume: plan.keep for volume, plan in plans if plan and plan.keep})
-    return found if saves else replace(found, key="", environment={})
+    unsealed = unseal_backup_target(view, unseal, target)
+    if node_id in hosts[:1]:
+        plans = ((p.spec.name, p.spec.backup) for p in volumes_using_target(view, name))
+        return replace(unsealed, keep={volume: plan.keep for volume, plan in plans if plan and plan.keep})
+    return unsealed if backs_up else replace(unsealed, key="", environment={})
 
 
-def target_names(*homes: VolumeHome | None) -> Iterable[str]:
-    return [home.spec.backup.to for home in homes if home and home.spec.backup]
+def target_names(*placements: VolumeHome | None) -> Iterable[str]:
+    return [p.spec.backup.to for p in placements if p and p.spec.backup]
 
 
-def affected_targets(view: View, changed: ObjectChange) -> Iterator[str]:
+def affected_targets(view: View, change: ObjectChange) -> Iterator[str]:
     """Yield the names of the targets to mark dirty on all nodes. Sending a placement marks its own target separately."""
-    both = changed.before, changed.after
-    match changed.object:
+    versions = change.before, change.after
+    match change.object:
         case BackupTarget(spec=spec):
             yield spec.name
         case VolumeHome():
-            before, after = (one if isinstance(one, VolumeHome) else None for one in both)
+            before, after = (obj if isinstance(obj, VolumeHome) else None for obj in versions)
             if (before and before.spec.backup) != (after and after.spec.backup):
                 yield from target_names(before, after)
         case Node(id=id):
-            places = {
-                (one.description.hostname, one.description.peers) if isinstance(one, Node) else None for one in both
+            addresses = {
+                (obj.description.hostname, obj.description.peers) if isinstance(obj, Node) else None for obj in versions
             }
-            if len(places) > 1:
-                yield from (one.spec.name for one in view.all(BackupTarget) if id in one.spec.repository)
+            if len(addresses) > 1:
+                yield from (obj.spec.name for obj in view.all(BackupTarget) if id in obj.spec.repository)

@@ -31,9 +31,9 @@ class AssignmentDebouncer:
         self._scheduled = asyncio.Event()
         self._series = asyncio.Event()
 
-    def schedule(self, turn: FlushCallback) -> None:
-        """Call `turn` once in the next round, however often it is scheduled before then."""
-        self._callbacks[turn] = None
+    def schedule(self, callback: FlushCallback) -> None:
+        """Call `callback` once in the next round, however often it is scheduled before then."""
+        self._callbacks[callback] = None
         self._scheduled.set()
 
     def expect_series(self) -> None:
@@ -46,15 +46,15 @@ class AssignmentDebouncer:
             await self._scheduled.wait()
             await self._wait_for_series_end()
             self._scheduled.clear()
-            turns, self._callbacks = self._callbacks, {}
-            for turn in turns:
-                turn()
-            await asyncio.sleep(round_interval(len(turns)))
+            callbacks, self._callbacks = self._callbacks, {}
+            for callback in callbacks:
+                callback()
+            await asyncio.sleep(round_interval(len(callbacks)))
 
     async def _wait_for_series_end(self) -> None:
         clock = asyncio.get_running_loop().time
-        limit = clock() + MAX_SERIES_WAIT
-        while self._series.is_set() and clock() < limit:
+        deadline = clock() + MAX_SERIES_WAIT
+        while self._series.is_set() and clock() < deadline:
             self._series.clear()
             await wait_event(SERIES_GAP, self._series)
 

@@ -147,10 +147,10 @@ class Dispatcher:
 
         Raises Unavailable if the task's node has no session with any manager.
         """
-        wanted = msgspec.structs.replace(options, task_id=task.id)
-        found = self.open_local_log(task.node_id, wanted)
+        request = msgspec.structs.replace(options, task_id=task.id)
+        local = self.open_local_log(task.node_id, request)
         try:
-            async with aclosing(found or self._other_managers.log(task.node_id, wanted)) as chunks:
+            async with aclosing(local or self._other_managers.log(task.node_id, request)) as chunks:
                 async for chunk in chunks:
                     yield chunk
         except NotFound:
@@ -172,29 +172,29 @@ class Dispatcher:
         self, since: int, step: int, services: frozenset[str] | None
     ) -> tuple[list[UsagePoint], list[str]]:
         """Return the usage recorded by all managers since `since`, and the addresses of the managers that did not respond."""
-        own, others = await asyncio.gather(
+        local, remote = await asyncio.gather(
             self.query_local_usage(since, step, services), self._other_managers.usage(since, step, services)
         )
-        found = [point for points in (own, *others.values()) for point in points or ()]
-        return resample_points(found, step), [address for address, points in others.items() if points is None]
+        merged = [point for points in (local, *remote.values()) for point in points or ()]
+        return resample_points(merged, step), [address for address, points in remote.items() if points is None]
 
-    async def query_loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
+    async def query_loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
         """Query nodes for the load of their tasks, and return the reports by node ID. Nodes that do not respond are omitted."""
-        own, others = await asyncio.gather(self.query_local_loads(wanted), self._other_managers.loads(wanted))
-        return {**others, **own}
+        local, remote = await asyncio.gather(self.query_local_loads(requests), self._other_managers.loads(requests))
+        return {**remote, **local}
 
     # -- requests from other managers
 
-    async def query_local_loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
+    async def query_local_loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
         async def query_node(node_id: str, request: wire.LoadRequest) -> None:
             with suppress(Unavailable):
-                found[node_id] = await self._sessions[node_id].load_queries.call(request)
+                reports[node_id] = await self._sessions[node_id].load_queries.call(request)
 
-        found: dict[str, wire.LoadReport] = {}
+        reports: dict[str, wire.LoadReport] = {}
         await asyncio.gather(
-            *(query_node(node_id, request) for node_id, request in wanted.items() if node_id in self._sessions)
+            *(query_node(node_id, request) for node_id, request in requests.items() if node_id in self._sessions)
         )
-        return found
+        return reports
 
     async def query_local_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[UsagePoint]:
         return await self._usage.read(since, step, services)
@@ -224,44 +224,44 @@ class Dispatcher:
     async def _watch_store(self) -> None:
         async for event in self._events:
             view = self._store.view()
-            for changed in event.changes:
-                self._context.directory.apply_change(view, changed)
-                self._mark_membership(changed)
-                if changed.after is None and isinstance(changed.before, Service):
+            for change in event.changes:
+                self._context.directory.apply_change(view, change)
+                self._mark_membership(change)
+                if change.after is None and isinstance(change.before, Service):
                     self._context.debounce.expect_series()
             self._context.drain.record_dispatched(event.revision)
 
     def _endpoint_acks(self) -> dict[str, EndpointAcks]:
         return {node_id: session.endpoint_acks for node_id, session in self._sessions.items()}
 
-    def _mark_membership(self, changed: ObjectChange) -> None:
-        if affects_all_members(changed):
+    def _mark_membership(self, change: ObjectChange) -> None:
+        if affects_all_members(change):
             self._context.memberships.invalidate()
             for session in self._sessions.values():
                 session.mark_membership_dirty()
-        elif affects_own_membership(changed) and changed.object.id in self._sessions:
-            self._sessions[changed.object.id].mark_membership_dirty()
+        elif affects_own_membership(change) and change.object.id in self._sessions:
+            self._sessions[change.object.id].mark_membership_dirty()
 
     async def _monitor_sessions(self) -> None:
         """Close the sessions whose heartbeats have stopped, or all sessions if this manager is not ready to serve them."""
-        before = floor = looked = self._clock()
-        told = heartbeat_grace_period(self._store.view())
+        last_tick = grace_start = last_scan = self._clock()
+        last_grace = heartbeat_grace_period(self._store.view())
         while True:
             await asyncio.sleep(SESSION_CHECK_INTERVAL)
             self._update_heartbeat_timing()
-            limit, now = heartbeat_grace_period(self._store.view()), self._clock()
-            if limit < told:
-                floor = now  # workers do not know the shorter period yet
+            grace, now = heartbeat_grace_period(self._store.view()), self._clock()
+            if grace < last_grace:
+                grace_start = now  # workers do not know the shorter period yet
                 self._push_heartbeat_timing()
-            if now - before > SESSION_CHECK_INTERVAL + limit / 5:
-                floor = now  # this process was frozen and could not receive heartbeats
-            before, told = now, limit
+            if now - last_tick > SESSION_CHECK_INTERVAL + grace / 5:
+                grace_start = now  # this process was frozen and could not receive heartbeats
+            last_tick, last_grace = now, grace
             if reason := self.readiness.unready_reason:
                 self._close_all(f"{reason}: find another one")
-            edge = now - limit
-            if floor < edge and now - looked >= limit / CHECKS_PER_GRACE_PERIOD:
-                looked = now
-                for session in [session for session in self._sessions.values() if session.last_message_at < edge]:
+            cutoff = now - grace
+            if grace_start < cutoff and now - last_scan >= grace / CHECKS_PER_GRACE_PERIOD:
+                last_scan = now
+                for session in [session for session in self._sessions.values() if session.last_message_at < cutoff]:
                     session.close("nothing was heard of the node")
 
     def _update_heartbeat_timing(self) -> None:
@@ -315,8 +315,8 @@ class Dispatcher:
         A restarted daemon is also a new instance, but its predecessor no longer sends heartbeats.
         """
         node = self._store.view().get(Node, session.node_id)
-        known = node.instance if node is not None and node.status.state == "ready" else ""
-        if not session.instance or known in ("", session.instance):
+        recorded = node.instance if node is not None and node.status.state == "ready" else ""
+        if not session.instance or recorded in ("", session.instance):
             return
         if any(
             await asyncio.gather(
@@ -358,8 +358,8 @@ class Dispatcher:
     async def _refuse(self, socket: web.WebSocketResponse, error: BaseException, peer: Peer | None) -> None:
         error = next(leaf_exceptions(error))
         reason = error.message if isinstance(error, ShoalError) else f"invalid message: {error}"
-        about = {"node": peer.node_id} if peer else {}  # no peer means the local node
-        log.info("session refused", reason=reason, **about)
-        later = isinstance(error, Unavailable)  # the manager's failure, not the node's
-        code = WSCloseCode.TRY_AGAIN_LATER if later else WSCloseCode.POLICY_VIOLATION
+        fields = {"node": peer.node_id} if peer else {}  # no peer means the local node
+        log.info("session refused", reason=reason, **fields)
+        retryable = isinstance(error, Unavailable)  # the manager's failure, not the node's
+        code = WSCloseCode.TRY_AGAIN_LATER if retryable else WSCloseCode.POLICY_VIOLATION
         await socket.close(code=code, message=reason.encode()[:120])

@@ -26,7 +26,7 @@ log = structlog.get_logger()
 
 
 class EndpointAcks:
-    """Tracks which endpoint updates one worker was sent and has acknowledged. `owes` returns whether there are unsent changes."""
+    """Tracks which endpoint updates one worker was sent and has acknowledged. The callback returns whether there are unsent changes."""
 
     def __init__(self, owes: Callable[[], bool]) -> None:
         self._has_unsent_changes = owes
@@ -55,15 +55,15 @@ class EndpointAcks:
     async def wait_until_applied(self) -> None:
         """Wait until the worker has applied all changes known so far, or its session has ended."""
         await self._progress.wait_until(lambda: self.closed or not self._has_unsent_changes())
-        told = self._sent_sequence
-        await self._progress.wait_until(lambda: self.closed or self._applied_sequence >= told)
+        sent = self._sent_sequence
+        await self._progress.wait_until(lambda: self.closed or self._applied_sequence >= sent)
 
 
 class DrainBarrier:
     """Waits for the nodes of all managers to apply endpoint changes.
 
-    `tellings` returns the trackers of this manager's sessions by node ID. `others` calls `wait_for_local_nodes` on all other
-    managers. `written` waits until the statuses reported to this manager are committed.
+    `endpoint_acks` returns the trackers of this manager's sessions by node ID. `wait_remote` calls `wait_for_local_nodes` on all
+    other managers. `flush_statuses` waits until the statuses reported to this manager are committed.
     """
 
     def __init__(
@@ -92,16 +92,16 @@ class DrainBarrier:
 
     async def wait_for_local_nodes(self, revision: int) -> list[str]:
         """Wait up to DRAIN_TIMEOUT for this manager's nodes to apply `revision`, and return the IDs of those still connected."""
-        asked: dict[str, EndpointAcks] = {}
+        trackers: dict[str, EndpointAcks] = {}
         try:
             async with asyncio.timeout(DRAIN_TIMEOUT):
                 await self._progress.wait_until(lambda: self._dispatched_revision >= revision)
-                asked = {**self._endpoint_acks()}
-                await asyncio.gather(*(telling.wait_until_applied() for telling in asked.values()))
+                trackers = {**self._endpoint_acks()}
+                await asyncio.gather(*(acks.wait_until_applied() for acks in trackers.values()))
         except TimeoutError:
-            late = [node_id for node_id, telling in asked.items() if telling.is_behind]
+            late = [node_id for node_id, acks in trackers.items() if acks.is_behind]
             log.warning("tasks stop though some nodes may lead connections to them", seconds=DRAIN_TIMEOUT, nodes=late)
-        return [node_id for node_id, telling in asked.items() if not telling.closed]
+        return [node_id for node_id, acks in trackers.items() if not acks.closed]
 
     async def _wait_for_ready_nodes(self) -> None:
         """Wait for every ready node, including those that are reconnecting to another manager."""
@@ -111,9 +111,9 @@ class DrainBarrier:
                 view = self._store.view()
                 missing = {node.id for node in view.all(Node) if node.status.state == "ready"}
                 while missing:
-                    here, elsewhere = await asyncio.gather(
+                    local, remote = await asyncio.gather(
                         self.wait_for_local_nodes(view.revision), self._wait_for_remote_nodes(view.revision)
                     )
-                    missing -= {*here, *elsewhere}
+                    missing -= {*local, *remote}
                     if missing:
                         await asyncio.sleep(RECONNECT_POLL_INTERVAL)

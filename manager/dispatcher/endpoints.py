@@ -95,9 +95,9 @@ def _backends(view: View, service: Service, network_id: str) -> Iterable[Backend
     if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
         ready = {*started}
     for task in tasks:
-        if (found := build_backend(task, network_id)) is not None:
+        if (backend := build_backend(task, network_id)) is not None:
             aliases = _compose_container_names(service, task.slot)
-            yield replace(found, ready=task.id in ready, started=task.id in started, aliases=aliases)
+            yield replace(backend, ready=task.id in ready, started=task.id in started, aliases=aliases)
 
 
 def _is_ready(task: Task) -> bool:
@@ -107,8 +107,8 @@ def _is_ready(task: Task) -> bool:
 def _is_started(task: Task) -> bool:
     """Return whether the task's container is running, regardless of its health."""
     status = task.status
-    runs = status.state is TaskState.RUNNING or (status.state is TaskState.STARTING and not status.healthy)
-    return runs and task.desired_state is TaskState.RUNNING
+    running = status.state is TaskState.RUNNING or (status.state is TaskState.STARTING and not status.healthy)
+    return running and task.desired_state is TaskState.RUNNING
 
 
 def _compose_container_names(service: Service, slot: int) -> list[str]:
@@ -127,9 +127,9 @@ def _vip(service: Service, network_id: str) -> str:
 def _aliases(service: Service, network_id: str) -> list[str]:
     """Return the service's aliases on the network, including its custom container name."""
     template = service.spec.task_template
-    chosen = template.container_spec.container_name if template.container_spec else ""
-    wanted = [n for n in (*template.networks, *service.spec.networks) if n.target == network_id]
-    return [*dict.fromkeys(alias for n in wanted for alias in (*n.aliases, chosen) if alias)]
+    custom_name = template.container_spec.container_name if template.container_spec else ""
+    attachments = [n for n in (*template.networks, *service.spec.networks) if n.target == network_id]
+    return [*dict.fromkeys(alias for n in attachments for alias in (*n.aliases, custom_name) if alias)]
 
 
 def _strip_prefix_length(address: str) -> str:

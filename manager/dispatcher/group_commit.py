@@ -34,46 +34,46 @@ class NodeUpdateBatcher:
 
         Does nothing if the node is unchanged or deleted. Raises Unavailable, NoSpace.
         """
-        wish = _PendingEdit(node_id, edit)
-        self._pending.append(wish)
+        entry = _PendingEdit(node_id, edit)
+        self._pending.append(entry)
         try:
             async with self._commit_lock:
-                if not wish.done:
-                    await self._commit_batch(wish)
+                if not entry.done:
+                    await self._commit_batch(entry)
         finally:
-            if not wish.done:
-                self._pending.remove(wish)
+            if not entry.done:
+                self._pending.remove(entry)
 
     async def update_unbatched(self, node_id: str, edit: NodeEdit, *, leading: bool = False) -> None:
         """Apply `edit` in a separate commit, retrying on version conflicts."""
         while (node := self._store.view().get(Node, node_id)) is not None:
-            wanted = edit(node)
-            if wanted == node:
+            updated = edit(node)
+            if updated == node:
                 return
             try:
-                await self._store.commit([Put(wanted)], leading=leading)
+                await self._store.commit([Put(updated)], leading=leading)
             except VersionConflict:
                 continue
             return
 
-    async def _commit_batch(self, own: _PendingEdit) -> None:
-        """Commit a batch of the oldest pending edits, always including `own`."""
+    async def _commit_batch(self, required: _PendingEdit) -> None:
+        """Commit a batch of the oldest pending edits, always including `required`."""
         batch = self._pending[:BATCH_SIZE]
-        if own not in batch:
-            batch.append(own)
+        if required not in batch:
+            batch.append(required)
         try:
             await self._store.commit(self._apply_edits(batch))
         except VersionConflict:
-            await self.update_unbatched(own.node_id, own.edit)
-            batch = [own]
-        for wish in batch:
-            wish.done = True
-        self._pending = [wish for wish in self._pending if not wish.done]
+            await self.update_unbatched(required.node_id, required.edit)
+            batch = [required]
+        for entry in batch:
+            entry.done = True
+        self._pending = [entry for entry in self._pending if not entry.done]
 
     def _apply_edits(self, batch: Sequence[_PendingEdit]) -> list[Put]:
-        view, wanted = self._store.view(), dict[str, Node]()
-        for wish in batch:
-            node = wanted.get(wish.node_id) or view.get(Node, wish.node_id)
+        view, updated = self._store.view(), dict[str, Node]()
+        for entry in batch:
+            node = updated.get(entry.node_id) or view.get(Node, entry.node_id)
             if node is not None:
-                wanted[wish.node_id] = wish.edit(node)
-        return [Put(node) for node in wanted.values() if node != view.get(Node, node.id)]
+                updated[entry.node_id] = entry.edit(node)
+        return [Put(node) for node in updated.values() if node != view.get(Node, node.id)]

@@ -39,33 +39,35 @@ class HeartbeatAcks:
         self._pending: set[SessionHeartbeat] = set()
         self._awaiting_quorum: deque[tuple[LeaderHeartbeatAck, Mapping[SessionHeartbeat, float]]] = deque()
 
-    def record_heartbeat(self, sign: SessionHeartbeat, at: float) -> None:
+    def record_heartbeat(self, heartbeat: SessionHeartbeat, at: float) -> None:
         """Record the timestamp of a worker's heartbeat."""
-        sign.sent_at = at
-        self._pending.add(sign)
+        heartbeat.sent_at = at
+        self._pending.add(heartbeat)
 
     def take_pending(self) -> Mapping[SessionHeartbeat, float]:
         """Return and clear the heartbeats recorded since the last call, for forwarding to the leader."""
-        news, self._pending = self._pending, set()
-        return {sign: sign.sent_at for sign in news}
+        pending, self._pending = self._pending, set()
+        return {heartbeat: heartbeat.sent_at for heartbeat in pending}
 
-    def record_leader_receipt(self, news: Mapping[SessionHeartbeat, float], hearing: LeaderHeartbeatAck | None) -> None:
-        """Process the leader's response to a batch from `take_pending`. `hearing` is None if the leader runs an older release."""
-        if hearing is None or not hearing.term:
+    def record_leader_receipt(
+        self, batch: Mapping[SessionHeartbeat, float], receipt: LeaderHeartbeatAck | None
+    ) -> None:
+        """Process the leader's response to a batch from `take_pending`. `receipt` is None if the leader runs an older release."""
+        if receipt is None or not receipt.term:
             return
-        self._awaiting_quorum.append((hearing, news))
-        while self._awaiting_quorum and self._awaiting_quorum[0][0].term != hearing.term:
+        self._awaiting_quorum.append((receipt, batch))
+        while self._awaiting_quorum and self._awaiting_quorum[0][0].term != receipt.term:
             self._awaiting_quorum.popleft()
-        while self._awaiting_quorum and self._awaiting_quorum[0][0].heard <= hearing.led:
-            heard, signs = self._awaiting_quorum.popleft()
-            for sign, at in signs.items():
-                sign.acked_at, sign.revision = at, heard.revision
+        while self._awaiting_quorum and self._awaiting_quorum[0][0].heard <= receipt.led:
+            confirmed, heartbeats = self._awaiting_quorum.popleft()
+            for heartbeat, at in heartbeats.items():
+                heartbeat.acked_at, heartbeat.revision = at, confirmed.revision
 
     def make_receipt(self) -> LeaderHeartbeatAck:
         """Return this leader's receipt for heartbeats that it has just recorded."""
         term = self._store.term()
-        led = self._confirmed[1] if self._confirmed[0] == term else 0.0
-        return LeaderHeartbeatAck(term, self._clock(), led, self._store.view().revision)
+        confirmed_at = self._confirmed[1] if self._confirmed[0] == term else 0.0
+        return LeaderHeartbeatAck(term, self._clock(), confirmed_at, self._store.view().revision)
 
     async def run(self) -> None:
         """Periodically confirm leadership with a quorum, while this manager is the leader and any volume placement exists."""
@@ -77,6 +79,6 @@ class HeartbeatAcks:
                 await asyncio.sleep(CONFIRM_INTERVAL)
 
     async def _confirm_leadership(self) -> None:
-        asked = self._clock()
+        started_at = self._clock()
         with suppress(Unavailable, NoSpace):
-            self._confirmed = await self._store.confirm_leadership(), asked
+            self._confirmed = await self._store.confirm_leadership(), started_at

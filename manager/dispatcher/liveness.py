@@ -60,11 +60,11 @@ def current_heartbeat_timing(view: View, sessions: int) -> HeartbeatTiming:
     return compute_heartbeat_timing(heartbeat_grace_period(view), view.count(Node), sessions)
 
 
-def compute_heartbeat_timing(limit: float, nodes: int, sessions: int) -> HeartbeatTiming:
-    """Compute the heartbeat timing from the grace period (`limit`, in seconds), the cluster size and the manager's session count."""
-    beat = min(limit / HEARTBEATS_PER_GRACE_PERIOD, max(MIN_HEARTBEAT_INTERVAL, nodes / CLUSTER_HEARTBEAT_RATE))
-    beat = min(max(beat, sessions / MANAGER_HEARTBEAT_RATE), limit * 0.4)
-    return HeartbeatTiming(beat, max(2.2 * beat, min(2.0, limit * 0.4)))
+def compute_heartbeat_timing(grace: float, nodes: int, sessions: int) -> HeartbeatTiming:
+    """Compute the heartbeat timing from the grace period in seconds, the cluster size and the manager's session count."""
+    interval = min(grace / HEARTBEATS_PER_GRACE_PERIOD, max(MIN_HEARTBEAT_INTERVAL, nodes / CLUSTER_HEARTBEAT_RATE))
+    interval = min(max(interval, sessions / MANAGER_HEARTBEAT_RATE), grace * 0.4)
+    return HeartbeatTiming(interval, max(2.2 * interval, min(2.0, grace * 0.4)))
 
 
 class ActiveTimeClock:
@@ -114,9 +114,9 @@ class NodeLiveness:
 
     def record_heartbeats(self, nodes: Iterable[str]) -> LeaderHeartbeatAck:
         """Record heartbeats for these nodes, and return the receipt for the manager that forwarded them."""
-        now, listening = self._clock(), self._active_clock()
+        now, active_now = self._clock(), self._active_clock()
         for node_id in nodes:
-            self._last_heartbeat[node_id], self._last_heartbeat_active[node_id] = now, listening
+            self._last_heartbeat[node_id], self._last_heartbeat_active[node_id] = now, active_now
         return self.acks.make_receipt()
 
     async def register_node(self, node_id: str, hello: Hello, address: str) -> None:
@@ -166,19 +166,19 @@ class NodeLiveness:
             if leader is None:
                 self._readiness.report_failure(FORWARD_FAILURE_REASON)
                 return
-            news, self._unforwarded = self._unforwarded, set()
-            signs = self.acks.take_pending()
-            period, asked = heartbeat_grace_period(self._store.view()), self._clock()
+            node_ids, self._unforwarded = self._unforwarded, set()
+            batch = self.acks.take_pending()
+            period, sent_at = heartbeat_grace_period(self._store.view()), self._clock()
             try:
-                hearing = (
-                    await self._other_managers.forward_heartbeats(sorted(news), period * FORWARD_TIMEOUT_RATIO)
+                receipt = (
+                    await self._other_managers.forward_heartbeats(sorted(node_ids), period * FORWARD_TIMEOUT_RATIO)
                     if leader
                     else self.record_heartbeats(())
                 )
-                self.acks.record_leader_receipt(signs, hearing)
+                self.acks.record_leader_receipt(batch, receipt)
             except Unavailable:
-                self._unforwarded |= news
-                waited = min(self._clock() - asked, period * FORWARD_TIMEOUT_RATIO)  # excludes time spent frozen
+                self._unforwarded |= node_ids
+                waited = min(self._clock() - sent_at, period * FORWARD_TIMEOUT_RATIO)  # excludes time spent frozen
                 self._readiness.report_failure(FORWARD_FAILURE_REASON, period * FORWARD_FAILURE_RATIO - waited)
                 raise
             self._readiness.clear_failure(FORWARD_FAILURE_REASON)
@@ -213,25 +213,25 @@ class NodeLiveness:
 
     async def _check_nodes(self) -> None:
         view = self._store.view()
-        limit = heartbeat_grace_period(view)
-        self.account_for_stalls(limit)
-        found = [*self.find_status_changes(view, limit).items()]
+        grace = heartbeat_grace_period(view)
+        self.account_for_stalls(grace)
+        changes = [*self.find_status_changes(view, grace).items()]
         try:
-            for start in range(0, len(found), BATCH_SIZE):
-                await self._write_statuses(view, found[start : start + BATCH_SIZE])
+            for start in range(0, len(changes), BATCH_SIZE):
+                await self._write_statuses(view, changes[start : start + BATCH_SIZE])
         except (Unavailable, NoSpace):
             self.restart_grace_period()  # heartbeats may have been blocked too
 
-    async def _write_statuses(self, view: View, found: Sequence[tuple[str, NodeStatus]]) -> None:
+    async def _write_statuses(self, view: View, changes: Sequence[tuple[str, NodeStatus]]) -> None:
         """Write the statuses in one commit, or one at a time after a version conflict."""
-        nodes = [(view.get(Node, id), status) for id, status in found]
+        nodes = [(view.get(Node, id), status) for id, status in changes]
         try:
             await self._store.commit([Put(replace(n, status=status)) for n, status in nodes if n], leading=True)
         except VersionConflict:
-            for id, status in found:
+            for id, status in changes:
                 await self._node_updates.update_unbatched(id, partial(replace, status=status), leading=True)
 
-    def account_for_stalls(self, limit: float) -> None:
+    def account_for_stalls(self, grace: float) -> None:
         """Restart the grace period if heartbeats may have been missed.
 
         That is the case if this check is late, if the manager is not ready, or if the period was shortened and the workers do not
@@ -239,29 +239,29 @@ class NodeLiveness:
         """
         now, self._active_clock.gap = (
             self._clock(),
-            limit / CHECKS_PER_GRACE_PERIOD + limit / HEARTBEATS_PER_GRACE_PERIOD,
+            grace / CHECKS_PER_GRACE_PERIOD + grace / HEARTBEATS_PER_GRACE_PERIOD,
         )
         self.heartbeat_age("")  # starts the count for a new term
         late = now - self._last_check > self._active_clock.gap
-        if late or limit < self._grace_period or self._readiness.unready_reason:
+        if late or grace < self._grace_period or self._readiness.unready_reason:
             self._grace_start = now
-        self._last_check, self._grace_period = now, limit
+        self._last_check, self._grace_period = now, grace
 
-    def find_status_changes(self, view: View, limit: float) -> dict[str, NodeStatus]:
-        """Return the new status of each node that has sent no heartbeat for `limit` seconds, or has returned."""
+    def find_status_changes(self, view: View, grace: float) -> dict[str, NodeStatus]:
+        """Return the new status of each node that has sent no heartbeat for `grace` seconds, or has returned."""
         now = self._clock()
-        found = {}
+        changes = {}
         for node in view.all(Node):
-            heard = self._last_heartbeat.get(node.id, 0.0)
-            if heard > now - limit and node.status.state == "ready":
+            seen_at = self._last_heartbeat.get(node.id, 0.0)
+            if seen_at > now - grace and node.status.state == "ready":
                 continue
-            last = max(heard or self._first_seen.setdefault(node.id, now), self._grace_start)
-            if last <= now - limit:
+            since = max(seen_at or self._first_seen.setdefault(node.id, now), self._grace_start)
+            if since <= now - grace:
                 if node.status.state != "down":
-                    found[node.id] = replace(node.status, state="down", message="heartbeat failure")
-            elif node.status.state == "down" and heard > now - limit:
-                found[node.id] = replace(node.status, state="ready", message="")
-        return found
+                    changes[node.id] = replace(node.status, state="down", message="heartbeat failure")
+            elif node.status.state == "down" and seen_at > now - grace:
+                changes[node.id] = replace(node.status, state="ready", message="")
+        return changes
 
 
 def _manager_host(node: Node) -> str:

@@ -50,19 +50,19 @@ class LocalDispatcher(Protocol):
     async def query_local_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[UsagePoint]:
         """Return the usage reported to this manager."""
 
-    async def query_local_loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
+    async def query_local_loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
         """Return the task loads of the nodes that have a session here."""
 
 
 def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:
     async def handle_heartbeats(request: web.Request) -> web.Response:
         try:
-            told = msgspec.msgpack.decode(await request.read(), type=NodeIdList)
+            body = msgspec.msgpack.decode(await request.read(), type=NodeIdList)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        if (hearing := dispatcher.record_heartbeats(told.nodes)) is None:
+        if (receipt := dispatcher.record_heartbeats(body.nodes)) is None:
             return http.empty_response(MISDIRECTED_REQUEST)
-        return web.Response(body=msgspec.msgpack.encode(hearing), content_type="application/octet-stream")
+        return web.Response(body=msgspec.msgpack.encode(receipt), content_type="application/octet-stream")
 
     async def handle_session_probe(request: web.Request) -> web.Response:
         if not await dispatcher.has_other_live_instance(
@@ -83,37 +83,37 @@ def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:
             options = msgspec.json.decode(request.query.get("options", ""), type=wire.LogRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid options: {error}") from None
-        wanted = msgspec.structs.replace(options, task_id=request.match_info["id"])
-        found = dispatcher.open_local_log(request.query.get("node", ""), wanted)
-        if found is None:
+        params = msgspec.structs.replace(options, task_id=request.match_info["id"])
+        result = dispatcher.open_local_log(request.query.get("node", ""), params)
+        if result is None:
             raise NotFound("the task's node has no session here")
-        return await http.stream_response(request, _frames(found), "application/octet-stream", whole=True)
+        return await http.stream_response(request, _frames(result), "application/octet-stream", whole=True)
 
     async def handle_network_check(request: web.Request) -> web.Response:
         try:
-            wanted = msgspec.msgpack.decode(await request.read(), type=wire.NetworkRequest)
+            params = msgspec.msgpack.decode(await request.read(), type=wire.NetworkRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        report = await dispatcher.check_local_node_network(request.query.get("node", ""), wanted)
+        report = await dispatcher.check_local_node_network(request.query.get("node", ""), params)
         if report is None:
             raise NotFound("the node has no session here")
         return web.Response(body=wire.encode(report), content_type="application/octet-stream")
 
     async def handle_usage(request: web.Request) -> web.Response:
         try:
-            wanted = msgspec.msgpack.decode(await request.read(), type=UsageRequest)
+            params = msgspec.msgpack.decode(await request.read(), type=UsageRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        found = await dispatcher.query_local_usage(wanted.since, wanted.step, wanted.services)
-        return web.Response(body=msgspec.msgpack.encode(found), content_type="application/octet-stream")
+        result = await dispatcher.query_local_usage(params.since, params.step, params.services)
+        return web.Response(body=msgspec.msgpack.encode(result), content_type="application/octet-stream")
 
     async def handle_loads(request: web.Request) -> web.Response:
         try:
-            wanted = msgspec.msgpack.decode(await request.read(), type=dict[str, wire.LoadRequest])
+            params = msgspec.msgpack.decode(await request.read(), type=dict[str, wire.LoadRequest])
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        found = await dispatcher.query_local_loads(wanted)
-        return web.Response(body=msgspec.msgpack.encode(found), content_type="application/octet-stream")
+        result = await dispatcher.query_local_loads(params)
+        return web.Response(body=msgspec.msgpack.encode(result), content_type="application/octet-stream")
 
     return [
         web.post(LOAD_REPORTS_PATH, handle_loads),
@@ -126,7 +126,7 @@ def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:
     ]
 
 
-async def _frames(found: AsyncGenerator[wire.LogChunk, None]) -> AsyncGenerator[bytes, None]:
-    async with aclosing(found) as chunks:
+async def _frames(stream: AsyncGenerator[wire.LogChunk, None]) -> AsyncGenerator[bytes, None]:
+    async with aclosing(stream) as chunks:
         async for chunk in chunks:
             yield encode_log_frame(chunk)

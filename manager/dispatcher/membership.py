@@ -67,21 +67,21 @@ class MembershipUpdates:
         return self._managers
 
 
-def affects_all_members(changed: ObjectChange) -> bool:
+def affects_all_members(change: ObjectChange) -> bool:
     """Return whether the cluster object changed, or a manager's status or known keys did."""
-    if isinstance(changed.object, Task):  # by far the most common case
+    if isinstance(change.object, Task):  # by far the most common case
         return False
-    before, after = changed.before, changed.after
-    known = [
+    before, after = change.before, change.after
+    states = [
         (node.manager_status, node.description.known_keys) if isinstance(node, Node) else (None, [])
         for node in (before, after)
     ]
-    return isinstance(changed.object, Cluster) or known[0] != known[1]
+    return isinstance(change.object, Cluster) or states[0] != states[1]
 
 
-def affects_own_membership(changed: ObjectChange) -> bool:
+def affects_own_membership(change: ObjectChange) -> bool:
     """Return whether a node's role or TLS information changed, which requires an update for that node."""
-    before, after = changed.before, changed.after
+    before, after = change.before, change.after
     if not isinstance(before, Node) or not isinstance(after, Node):
         return False
     return before.spec.role != after.spec.role or before.description.tls_info != after.description.tls_info

@@ -62,7 +62,7 @@ ObjectRef = tuple[str, str]  # (kind, id)
 class NodeAssignments:
     """Holds one node's assignments.
 
-    `marked` is called when an object becomes dirty, and `closed` with a reason when the session must end.
+    `on_dirty` is called when an object becomes dirty, and `on_close` with a reason when the session must end.
     """
 
     def __init__(
@@ -98,9 +98,9 @@ class NodeAssignments:
             self._dirty["holds"][content.id] = None
         for volume in view.all(Volume):
             self._dirty["volumes"][volume.id] = None
-        for home in view.all(VolumeHome):
-            self._dirty["homes"][home.id] = None
-        for id in (*(known.id for known in view.all(WebCertificate)), *proxy_config.certificate_secret_ids(view)):
+        for placement in view.all(VolumeHome):
+            self._dirty["homes"][placement.id] = None
+        for id in (*(cert.id for cert in view.all(WebCertificate)), *proxy_config.certificate_secret_ids(view)):
             self._dirty["certificates"][id] = None
         self._dirty["web"][proxy_config.SETTINGS_ID] = None
         self._dirty["targets"].update(dict.fromkeys(target.spec.name for target in view.all(BackupTarget)))
@@ -112,16 +112,16 @@ class NodeAssignments:
         changed: dict[str, dict[str, Any]] = {}
         removed: dict[str, list[str]] = {}
         for kind in ASSIGNMENT_KINDS:
-            marks, self._dirty[kind] = self._dirty[kind], {}
-            for id in marks:
+            dirty, self._dirty[kind] = self._dirty[kind], {}
+            for id in dirty:
                 self._diff_object(view, kind, id, changed.setdefault(kind, {}), removed.setdefault(kind, []))
         return Assignments(**changed), {kind: ids for kind, ids in removed.items() if ids}
 
     def has_current_placements(self, view: View) -> bool:
         """Return whether the volume placements sent to the node match `view`."""
         return all(
-            volume_placements.placement_for_node(view, id, self.node_id) == home
-            for id, home in self._sent["homes"].items()
+            volume_placements.placement_for_node(view, id, self.node_id) == placement
+            for id, placement in self._sent["homes"].items()
         )
 
     def digest(self) -> str:
@@ -135,23 +135,23 @@ class NodeAssignments:
                 self._subscriptions.unsubscribe(kind, id, self)
 
     def _diff_object(self, view: View, kind: str, id: str, changed: dict[str, Any], removed: list[str]) -> None:
-        wanted = self._desired_object(view, kind, id)
+        desired = self._desired_object(view, kind, id)
         if kind == "tasks":
-            self._update_ref_counts(id, wanted)
-            self._mark_draining_endpoints(id, wanted)
+            self._update_ref_counts(id, desired)
+            self._mark_draining_endpoints(id, desired)
         elif kind == "homes":
-            self._dirty["targets"].update(dict.fromkeys(backup_targets.target_names(self._sent[kind].get(id), wanted)))
-        known = _without_status(wanted) if isinstance(wanted, Task) else wanted
-        if known == self._sent[kind].get(id):
+            self._dirty["targets"].update(dict.fromkeys(backup_targets.target_names(self._sent[kind].get(id), desired)))
+        comparable = _without_status(desired) if isinstance(desired, Task) else desired
+        if comparable == self._sent[kind].get(id):
             return
-        if wanted is None:
+        if desired is None:
             del self._sent[kind][id]
             removed.append(id)
         else:
-            self._sent[kind][id] = known
-            changed[id] = wanted
+            self._sent[kind][id] = comparable
+            changed[id] = desired
         if kind in SUBSCRIBED_KINDS:
-            self._update_subscription(view, kind, id, held=wanted is not None)
+            self._update_subscription(view, kind, id, held=desired is not None)
 
     def _desired_object(self, view: View, kind: str, id: str) -> Any:
         match kind:
@@ -219,12 +219,12 @@ class NodeAssignments:
             view, task, restarts=(), tries=0, settled_at=None, replaces="", service_annotations=labels or None
         )
         if service is not None:
-            own = {"confined": service.spec.confined, "fresh": service.spec.schedule is not None}
-            resolved = replace(resolved, has_account=registry_auth.has_credentials(view, service), **own)
-        told = self._sent["tasks"].get(id)
-        if resolved.spec is None and told is not None:
+            flags = {"confined": service.spec.confined, "fresh": service.spec.schedule is not None}
+            resolved = replace(resolved, has_account=registry_auth.has_credentials(view, service), **flags)
+        sent = self._sent["tasks"].get(id)
+        if resolved.spec is None and sent is not None:
             # The service was deleted, so keep the spec that was last sent.
-            resolved = replace(resolved, spec=told.spec)
+            resolved = replace(resolved, spec=sent.spec)
         return resolved
 
     def _update_ref_counts(self, id: str, task: Task | None) -> None:
@@ -235,17 +235,17 @@ class NodeAssignments:
             self._task_dependencies[id] = new
         self._ref_counts.update(new - old)
         self._ref_counts.subtract(old - new)
-        for need in old ^ new:
-            self._dirty[need[0]][need[1]] = None
+        for ref in old ^ new:
+            self._dirty[ref[0]][ref[1]] = None
 
     def _mark_draining_endpoints(self, id: str, task: Task | None) -> None:
         """Remove a stopping task from its endpoints in the same message, because its node drains connections before it stops the task.
 
         The view may be ahead of the events that the subscription index has processed, so the index alone cannot guarantee this.
         """
-        told = self._sent["tasks"].get(id)
-        if told is not None and _should_serve(told) and not _should_serve(task):
-            self._subscriptions.mark_endpoints(endpoints.task_endpoint_ids(told))
+        sent = self._sent["tasks"].get(id)
+        if sent is not None and _should_serve(sent) and not _should_serve(task):
+            self._subscriptions.mark_endpoints(endpoints.task_endpoint_ids(sent))
 
     def _update_subscription(self, view: View, kind: str, id: str, *, held: bool) -> None:
         if held:
@@ -274,16 +274,16 @@ def _dependencies_of(task: Task | None) -> frozenset[ObjectRef]:
     """Return the objects that the worker needs to run the task, or none once it has exited."""
     if task is None or task.status.state.terminal:
         return frozenset()
-    needs = [
+    refs = [
         ("networks", attachment.network.id)
         for attachment in task.networks_attachments
         if attachment.network and attachment.network.spec.driver == "overlay"
     ]
-    needs += [("secrets", id) for id in referenced_secret_ids(task.spec)]
-    needs += [("configs", id) for id in referenced_config_ids(task.spec)]
+    refs += [("secrets", id) for id in referenced_secret_ids(task.spec)]
+    refs += [("configs", id) for id in referenced_config_ids(task.spec)]
     if task.has_account:
-        needs.append(("accounts", task.service_id))
-    return frozenset(needs)
+        refs.append(("accounts", task.service_id))
+    return frozenset(refs)
 
 
 def _blob_assignment(content: RegistryContent | None, node_id: str) -> BlobAssignment | None:

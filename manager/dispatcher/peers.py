@@ -26,8 +26,8 @@ def build_peer(view: View, id: str) -> Peer | None:
     if (task := view.get(Task, owner)) is not None:
         node_id = task.node_id
     node = view.get(Node, node_id)
-    found = _task_addresses(task) if task is not None else _node_addresses(node)
-    addresses = found.get(id)
+    by_peer = _task_addresses(task) if task is not None else _node_addresses(node)
+    addresses = by_peer.get(id)
     host = data_path_address(node)
     if not addresses or not host:
         return None
@@ -119,15 +119,17 @@ def _task_addresses(task: Task | None) -> dict[str, Sequence[str]]:
 
 def _container_names(node: Node | None) -> dict[str, list[str]]:
     """Return the DNS names of the node's attached containers by peer ID."""
-    return {_container_peer_id(node, guest): guest.names for guest in node.guests} if node is not None else {}
+    return (
+        {_container_peer_id(node, container): container.names for container in node.guests} if node is not None else {}
+    )
 
 
-def _container_peer_id(node: Node, guest: AttachedContainer) -> str:
-    return f"{guest.network_id}/{node.id}{_CONTAINER_SEPARATOR}{guest.container_id}"
+def _container_peer_id(node: Node, container: AttachedContainer) -> str:
+    return f"{container.network_id}/{node.id}{_CONTAINER_SEPARATOR}{container.container_id}"
 
 
 def _node_addresses(node: Node | None) -> dict[str, Sequence[str]]:
     if node is None:
         return {}
-    own: dict[str, Sequence[str]] = {f"{a.network_id}/{node.id}": a.addresses for a in node.attachments}
-    return own | {_container_peer_id(node, guest): guest.addresses for guest in node.guests}
+    addresses: dict[str, Sequence[str]] = {f"{a.network_id}/{node.id}": a.addresses for a in node.attachments}
+    return addresses | {_container_peer_id(node, guest): guest.addresses for guest in node.guests}

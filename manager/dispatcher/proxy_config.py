@@ -19,9 +19,9 @@ def build_proxy_settings(view: View, reveal: Callable[[Secret], Secret]) -> WebS
     if not any(view.sizes(Service, "web")):
         return None
     config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
-    given = [address for service in services_with_routes(view) for address in service.spec.web]
-    secrets = [view.get(Secret, id) for id in dict.fromkeys(address.accounts for address in given if address.accounts)]
-    configs = [view.get(Config, id) for id in dict.fromkeys(id for address in given for id in address.errors.values())]
+    routes = [route for service in services_with_routes(view) for route in service.spec.web]
+    secrets = [view.get(Secret, id) for id in dict.fromkeys(route.accounts for route in routes if route.accounts)]
+    configs = [view.get(Config, id) for id in dict.fromkeys(id for route in routes for id in route.errors.values())]
     return WebSettings(
         mark=cluster_marker(view),
         thumbprint=config.thumbprint,
@@ -42,10 +42,10 @@ def load_certificate(
     view: View, id: str, reveal: Callable[[Secret], Secret], unseal: Callable[[str, bytes], bytes]
 ) -> Certificate | None:
     """Return a certificate with its key. `id` identifies a cluster-managed certificate or a secret that a route refers to."""
-    known = view.get(WebCertificate, id)
-    if known is not None:
-        key = unseal(id, known.sealed_key).decode() if known.chain else ""
-        return Certificate(names=known.spec.names, chain=known.chain, key=key) if key else None
+    managed = view.get(WebCertificate, id)
+    if managed is not None:
+        key = unseal(id, managed.sealed_key).decode() if managed.chain else ""
+        return Certificate(names=managed.spec.names, chain=managed.chain, key=key) if key else None
     secret = view.get(Secret, id)
     return _parse_user_certificate(reveal(secret).spec.data) if secret and id in certificate_secret_ids(view) else None
 
@@ -53,23 +53,23 @@ def load_certificate(
 def certificate_secret_ids(view: View) -> Iterator[str]:
     """Yield the IDs of the secrets that hold user-provided certificates."""
     for service in services_with_routes(view):
-        yield from (address.certificate for address in service.spec.web if address.certificate)
+        yield from (route.certificate for route in service.spec.web if route.certificate)
 
 
 def services_with_routes(view: View) -> Iterable[Service]:
-    found = (service for address in view.sizes(Service, "web") for service in view.find(Service, "web", address))
-    return {service.id: service for service in found}.values()
+    services = (service for route in view.sizes(Service, "web") for service in view.find(Service, "web", route))
+    return {service.id: service for service in services}.values()
 
 
-def affected_ids(changed: ObjectChange) -> Iterable[str]:
+def affected_ids(change: ObjectChange) -> Iterable[str]:
     """Return the IDs of the certificates that a change may affect, and `SETTINGS_ID` if it may affect the settings."""
-    before, after = changed.before, changed.after
-    match changed.object:
+    before, after = change.before, change.after
+    match change.object:
         case WebCertificate(id=id):
             return (id,)
         case Cluster():
-            webs = [object.web for object in (before, after) if isinstance(object, Cluster)]
-            return (SETTINGS_ID,) if len(webs) < 2 or webs[0] != webs[1] else ()
+            configs = [object.web for object in (before, after) if isinstance(object, Cluster)]
+            return (SETTINGS_ID,) if len(configs) < 2 or configs[0] != configs[1] else ()
         case Service():
             specs = [object.spec for object in (before, after) if isinstance(object, Service)]
             if len(specs) == 2 and all_routes(specs[0]) == all_routes(specs[1]):
@@ -90,5 +90,5 @@ def _parse_user_certificate(data: bytes) -> Certificate | None:
         names = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (InvalidArgument, ValueError, x509.ExtensionNotFound):
         return None
-    own = names.get_values_for_type(x509.DNSName)
-    return Certificate(names=own, chain="".join(map(certificate_to_pem, chain)), key=private_key_to_pem(key))
+    dns_names = names.get_values_for_type(x509.DNSName)
+    return Certificate(names=dns_names, chain="".join(map(certificate_to_pem, chain)), key=private_key_to_pem(key))

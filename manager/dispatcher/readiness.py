@@ -25,19 +25,21 @@ class ManagerReadiness:
         self._clock = clock
         self._failing: dict[str, tuple[float, float]] = {}  # description → (start time, tolerance)
 
-    def clear_failure(self, what: str) -> None:
-        self._failing.pop(what, None)
+    def clear_failure(self, reason: str) -> None:
+        self._failing.pop(reason, None)
 
-    def report_failure(self, what: str, patience: float = FAILURE_TOLERANCE) -> None:
-        """Record a failure that makes the manager unready once it has lasted `patience` seconds. `what` is the reason shown to workers."""
-        since, _ = self._failing.get(what, (self._clock(), 0.0))
-        self._failing[what] = since, patience
+    def report_failure(self, reason: str, tolerance: float = FAILURE_TOLERANCE) -> None:
+        """Record a failure that makes the manager unready once it has lasted `tolerance` seconds. `reason` is the reason shown to
+        workers.
+        """
+        since, _ = self._failing.get(reason, (self._clock(), 0.0))
+        self._failing[reason] = since, tolerance
 
     @property
     def unready_reason(self) -> str:
         """The reason why this manager may not serve sessions, or "" if it is ready."""
         now = self._clock()
-        return next((what for what, (since, patience) in self._failing.items() if now - since >= patience), "")
+        return next((reason for reason, (since, tolerance) in self._failing.items() if now - since >= tolerance), "")
 
     async def run(self) -> None:
         while True:
@@ -50,17 +52,17 @@ class ManagerReadiness:
         The timeout counts polls instead of seconds. A manager that is busy with its workers is slow at everything, and
         disconnecting them would only make them all reconnect together.
         """
-        what = "this manager has lost the others"
-        asked = asyncio.ensure_future(self._store.barrier())
+        reason = "this manager has lost the others"
+        barrier = asyncio.ensure_future(self._store.barrier())
         try:
             for _ in range(MAX_PROBE_POLLS):
-                await asyncio.wait((asked,), timeout=FAILURE_TOLERANCE / MAX_PROBE_POLLS)
-                if asked.done():
-                    asked.result()
-                    self.clear_failure(what)
+                await asyncio.wait((barrier,), timeout=FAILURE_TOLERANCE / MAX_PROBE_POLLS)
+                if barrier.done():
+                    barrier.result()
+                    self.clear_failure(reason)
                     return
-            self.report_failure(what, 0.0)
+            self.report_failure(reason, 0.0)
         except (Unavailable, NoSpace):
-            self.report_failure(what, FAILURE_TOLERANCE - PROBE_INTERVAL)
+            self.report_failure(reason, FAILURE_TOLERANCE - PROBE_INTERVAL)
         finally:
-            asked.cancel()
+            barrier.cancel()

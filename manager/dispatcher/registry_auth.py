@@ -20,12 +20,14 @@ def credentials_for_service(
     """Return the service's decrypted credentials, or None if it has none. Raises Unavailable."""
     if not has_credentials(view, service):
         return None
-    known = cluster_credentials.auth_headers_by_registry(
+    by_registry = cluster_credentials.auth_headers_by_registry(
         unseal, cluster_credentials.credentials_for_service(view, service)
     )
-    own = unseal(pull_credentials.credentials_seal_id(service.id), service.account).decode() if service.account else ""
+    header = (
+        unseal(pull_credentials.credentials_seal_id(service.id), service.account).decode() if service.account else ""
+    )
     first = next(cluster_credentials.image_registries(service.spec), "")
-    return ServiceCredentials(id=service.id, header=own or known.get(first, ""), registries=known)
+    return ServiceCredentials(id=service.id, header=header or by_registry.get(first, ""), registries=by_registry)
 
 
 def affected_services(view: View, account: RegistryAccount) -> Iterator[str]:

@@ -79,7 +79,7 @@ def node_unreachable_error(node_id: str) -> Unavailable:
 
 
 class WorkerRpc(Generic[RequestT, ResponseT]):
-    """Tracks one session's pending requests of one type. `send` delivers a request, and `patience` is the response timeout in seconds."""
+    """Tracks one session's pending requests of one type. `send` delivers a request, and the response timeout is in seconds."""
 
     def __init__(self, send: Callable[[RequestT], None], patience: float) -> None:
         self._send = send
@@ -88,25 +88,25 @@ class WorkerRpc(Generic[RequestT, ResponseT]):
 
     async def call(self, request: RequestT) -> ResponseT:
         """Send a request and return the response. Raises Unavailable on timeout or connection loss."""
-        asked = msgspec.structs.replace(request, id=object_id())
-        answer: asyncio.Future[ResponseT] = asyncio.get_running_loop().create_future()
-        self._pending[asked.id] = answer
-        self._send(asked)
+        message = msgspec.structs.replace(request, id=object_id())
+        future: asyncio.Future[ResponseT] = asyncio.get_running_loop().create_future()
+        self._pending[message.id] = future
+        self._send(message)
         try:
             async with asyncio.timeout(self._timeout):
-                return await answer
+                return await future
         except TimeoutError:
             raise Unavailable(f"it did not answer within {self._timeout:.0f} seconds") from None
         finally:
-            del self._pending[asked.id]
+            del self._pending[message.id]
 
     def receive(self, report: ResponseT) -> None:
-        answer = self._pending.get(report.id)
-        if answer is not None and not answer.done():
-            answer.set_result(report)
+        future = self._pending.get(report.id)
+        if future is not None and not future.done():
+            future.set_result(report)
 
     def close(self) -> None:
         """Fail all pending requests, because the session has closed."""
-        for answer in self._pending.values():
-            if not answer.done():
-                answer.set_exception(Unavailable("the connection to it was lost"))
+        for future in self._pending.values():
+            if not future.done():
+                future.set_exception(Unavailable("the connection to it was lost"))

@@ -140,9 +140,9 @@ class WorkerSession:
             async with asyncio.TaskGroup() as self._group:
                 group = self._group
                 writer = group.create_task(self._write_loop(), name=f"session of {self.node_id}")
-                begin = group.create_task(self._start(address, admit), name=f"beginning of {self.node_id}'s session")
+                startup = group.create_task(self._start(address, admit), name=f"beginning of {self.node_id}'s session")
                 await self._read_loop()
-                for task in (writer, begin, *self._request_tasks):
+                for task in (writer, startup, *self._request_tasks):
                     task.cancel()
         finally:
             self._context.directory.unregister(self._assignments)
@@ -163,14 +163,14 @@ class WorkerSession:
 
     async def _register_node(self, address: str) -> None:
         while not self._registered:
-            told = self._hello
+            hello = self._hello
             try:
-                await self._context.liveness.register_node(self.node_id, told, address)
+                await self._context.liveness.register_node(self.node_id, hello, address)
                 self._registered = True
             except (Unavailable, NoSpace) as error:
                 log.warning("a node's session could not be recorded yet", node=self.node_id, reason=error.message)
                 await asyncio.sleep(RETRY_DELAY)
-        if self._hello is not told:
+        if self._hello is not hello:
             await self._context.liveness.update_description(self.node_id, self._hello.description)
 
     async def _update_description(self, description: NodeDescription) -> None:
@@ -222,17 +222,17 @@ class WorkerSession:
             case wire.BlobSourceRequest() | wire.Drain():
                 self._handle_request(message)
 
-    def _handle_request(self, question: wire.BlobSourceRequest | wire.Drain) -> None:
+    def _handle_request(self, request: wire.BlobSourceRequest | wire.Drain) -> None:
         """Handle a worker's request in its own task, because the response may depend on another manager and must not block the reader."""
         if len(self._request_tasks) >= MAX_PENDING_REQUESTS:
             raise InvalidArgument(f"more than {MAX_PENDING_REQUESTS} questions at once")
 
         async def respond() -> None:
-            if isinstance(question, wire.BlobSourceRequest):
-                self._queue_control(await self._context.sharing.find_source(self.node_id, question))
+            if isinstance(request, wire.BlobSourceRequest):
+                self._queue_control(await self._context.sharing.find_source(self.node_id, request))
             else:
                 await self._context.drain.wait_for_cluster()
-                self._queue_control(wire.Drained(id=question.id))
+                self._queue_control(wire.Drained(id=request.id))
 
         task = self._group.create_task(respond(), name=f"question of {self.node_id}")
         self._request_tasks.add(task)
@@ -300,8 +300,8 @@ class WorkerSession:
     async def _send_heartbeat_response(self) -> None:
         """Send one response for all heartbeats received so far, including the heartbeat timing if it has changed."""
         self._heartbeat_due = False
-        before, self._heartbeat_timing = self._heartbeat_timing, self._context.rhythm()
-        heartbeat, silence = self._heartbeat_timing if self._heartbeat_timing != before else (0.0, 0.0)
+        previous, self._heartbeat_timing = self._heartbeat_timing, self._context.rhythm()
+        heartbeat, silence = self._heartbeat_timing if self._heartbeat_timing != previous else (0.0, 0.0)
         await self._send(wire.Beat(heartbeat=heartbeat, silence=silence, at=self._acked_timestamp()))
 
     def _acked_timestamp(self) -> float:
@@ -310,19 +310,19 @@ class WorkerSession:
         The acknowledgment is withheld unless the node is ready and has been sent the current volume placements, so that it learns
         of any earlier failover first.
         """
-        view, sign = self._context.store.view(), self._heartbeat
-        if not self._sequence or not sign.acked_at or view.revision < sign.revision:
+        view, heartbeat = self._context.store.view(), self._heartbeat
+        if not self._sequence or not heartbeat.acked_at or view.revision < heartbeat.revision:
             return 0.0
         node = view.get(Node, self.node_id)
         ready = node is not None and node.status.state == "ready"
-        return sign.acked_at if ready and self._assignments.has_current_placements(view) else 0.0
+        return heartbeat.acked_at if ready and self._assignments.has_current_placements(view) else 0.0
 
     async def _send_membership(self) -> None:
         self._membership_due = False
-        told = self._context.memberships.for_node(self.node_id, locked=self._locked)
-        if told is not None and told != self._membership:
-            self._membership = told
-            await self._send(told)
+        update = self._context.memberships.for_node(self.node_id, locked=self._locked)
+        if update is not None and update != self._membership:
+            self._membership = update
+            await self._send(update)
 
     def _initial_assignments(self, digest: str) -> wire.Message:
         """Return the full assignments, or an empty incremental update if the worker's digest already matches."""

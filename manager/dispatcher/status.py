@@ -44,8 +44,8 @@ class StatusWriter:
 
     async def flush(self) -> None:
         """Wait until every status queued before this call is committed."""
-        asked = {*self._pending, *self._in_flight}
-        await self._progress.wait_until(lambda: asked.isdisjoint(self._pending) and asked.isdisjoint(self._in_flight))
+        queued = {*self._pending, *self._in_flight}
+        await self._progress.wait_until(lambda: queued.isdisjoint(self._pending) and queued.isdisjoint(self._in_flight))
 
     async def run(self) -> None:
         while True:
@@ -60,27 +60,27 @@ class StatusWriter:
 
     async def _commit(self, batch: Mapping[str, tuple[str, TaskStatus]]) -> None:
         """Commit a batch. Control loops modify the same tasks, so on a conflict the batch is halved and retried on a fresh view."""
-        pieces = [dict(batch)]
-        while pieces:
-            piece = pieces.pop()
-            wanted = status_changes(self._store.view(), piece)
+        chunks = [dict(batch)]
+        while chunks:
+            chunk = chunks.pop()
+            changes = status_changes(self._store.view(), chunk)
             try:
-                await self._store.commit(wanted)
+                await self._store.commit(changes)
             except VersionConflict:
-                items = list(piece.items())
+                items = list(chunk.items())
                 middle = (len(items) + 1) // 2
-                pieces += [dict(half) for half in (items[:middle], items[middle:]) if half]
+                chunks += [dict(half) for half in (items[:middle], items[middle:]) if half]
             except (Unavailable, NoSpace):
                 self._readiness.report_failure(COMMIT_FAILURE_REASON)
-                pieces.append(piece)
+                chunks.append(chunk)
                 await asyncio.sleep(COMMIT_RETRY_DELAY)
             else:
                 self._readiness.clear_failure(COMMIT_FAILURE_REASON)
-                self._record_failures(wanted)
+                self._record_failures(changes)
 
-    def _record_failures(self, written: Sequence[Put]) -> None:
+    def _record_failures(self, changes: Sequence[Put]) -> None:
         """Log and count the tasks that failed."""
-        failed = (task for task in (put.object for put in written) if isinstance(task, Task) and _has_failed(task))
+        failed = (task for task in (put.object for put in changes) if isinstance(task, Task) and _has_failed(task))
         for task in failed:
             self.failed_task_counts[task.service_id] += 1
             log.info(
@@ -99,12 +99,12 @@ def _has_failed(task: Task) -> bool:
 
 def status_changes(view: View, batch: Mapping[str, tuple[str, TaskStatus]]) -> list[Put]:
     """Return the task updates for these statuses, ignoring those that come from the wrong node or do not move the task forward."""
-    found = []
+    changes = []
     for id, (node_id, status) in batch.items():
         task = view.get(Task, id)
         if task is not None and task.node_id == node_id and is_newer_status(task.status, status):
-            found.append(Put(msgspec.structs.replace(task, status=_preserve_timestamps(task.status, status))))
-    return found
+            changes.append(Put(msgspec.structs.replace(task, status=_preserve_timestamps(task.status, status))))
+    return changes
 
 
 def _preserve_timestamps(old: TaskStatus, new: TaskStatus) -> TaskStatus:

@@ -66,27 +66,27 @@ class SubscriptionIndex:
 
     # -- subscriptions
 
-    def register(self, holder: Subscriber) -> None:
-        """Register `holder` for its node, and close the node's previous session."""
-        if (before := self._nodes.get(holder.node_id)) is not None:
-            before.close("the node began a new session")
-        self._nodes[holder.node_id] = holder
+    def register(self, subscriber: Subscriber) -> None:
+        """Register `subscriber` for its node, and close the node's previous session."""
+        if (previous := self._nodes.get(subscriber.node_id)) is not None:
+            previous.close("the node began a new session")
+        self._nodes[subscriber.node_id] = subscriber
 
-    def unregister(self, holder: Subscriber) -> None:
-        if self._nodes.get(holder.node_id) is holder:
-            del self._nodes[holder.node_id]
+    def unregister(self, subscriber: Subscriber) -> None:
+        if self._nodes.get(subscriber.node_id) is subscriber:
+            del self._nodes[subscriber.node_id]
 
     def get(self, node_id: str) -> Subscriber | None:
         return self._nodes.get(node_id)
 
-    def subscribe(self, kind: str, id: str, holder: Subscriber) -> None:
-        self._subscribers[kind, id][holder.node_id] = holder
+    def subscribe(self, kind: str, id: str, subscriber: Subscriber) -> None:
+        self._subscribers[kind, id][subscriber.node_id] = subscriber
 
-    def unsubscribe(self, kind: str, id: str, holder: Subscriber) -> None:
-        holders = self._subscribers[kind, id]
-        if holders.get(holder.node_id) is holder:
-            del holders[holder.node_id]
-        if not holders:
+    def unsubscribe(self, kind: str, id: str, subscriber: Subscriber) -> None:
+        subscribers = self._subscribers[kind, id]
+        if subscribers.get(subscriber.node_id) is subscriber:
+            del subscribers[subscriber.node_id]
+        if not subscribers:
             del self._subscribers[kind, id]
 
     def endpoint(self, view: View, id: str) -> ServiceEndpoint | None:
@@ -109,43 +109,43 @@ class SubscriptionIndex:
 
     # -- change propagation
 
-    def apply_change(self, view: View, changed: ObjectChange) -> None:
-        for id in proxy_config.affected_ids(changed):
+    def apply_change(self, view: View, change: ObjectChange) -> None:
+        for id in proxy_config.affected_ids(change):
             if id == proxy_config.SETTINGS_ID:
                 self._proxy_settings.clear()
-            for holder in self._nodes.values():
-                holder.mark_dirty("web" if id == proxy_config.SETTINGS_ID else "certificates", id)
-        for name in backup_targets.affected_targets(view, changed):
-            for holder in self._nodes.values():
-                holder.mark_dirty("targets", name)
-        match changed.object:
+            for subscriber in self._nodes.values():
+                subscriber.mark_dirty("web" if id == proxy_config.SETTINGS_ID else "certificates", id)
+        for name in backup_targets.affected_targets(view, change):
+            for subscriber in self._nodes.values():
+                subscriber.mark_dirty("targets", name)
+        match change.object:
             case Task():
-                self._mark_task(changed)
+                self._mark_task(change)
             case Service():
-                self._mark_service(view, changed)
+                self._mark_service(view, change)
             case Network(id=id):
-                self._mark_network(view, id, changed)
+                self._mark_network(view, id, change)
             case Secret(id=id):
                 self._mark_subscribers("secrets", id, id)
             case Config(id=id):
                 self._mark_subscribers("configs", id, id)
             case Node():
-                self._mark_node(view, changed)
+                self._mark_node(view, change)
             case Cluster():
-                self._mark_cluster(changed)
+                self._mark_cluster(change)
             case RegistryContent(id=id):
-                self._mark_content(id, changed)
+                self._mark_content(id, change)
             case Volume(id=id):
-                for holder in self._nodes.values():
-                    holder.mark_dirty("volumes", id)
+                for subscriber in self._nodes.values():
+                    subscriber.mark_dirty("volumes", id)
             case VolumeHome():
-                self._mark_placement(changed)
+                self._mark_placement(change)
             case RegistryAccount():
-                for id in registry_auth.affected_services(view, changed.object):
+                for id in registry_auth.affected_services(view, change.object):
                     self._mark_credentials(view, id)
 
-    def _mark_task(self, changed: ObjectChange) -> None:
-        before, after = changed.before, changed.after
+    def _mark_task(self, change: ObjectChange) -> None:
+        before, after = change.before, change.after
         assert isinstance(before, Task | None)
         assert isinstance(after, Task | None)
         if not _only_status_changed(before, after):
@@ -156,14 +156,14 @@ class SubscriptionIndex:
             self.mark_endpoints(endpoints.endpoints_affected_by_task(before, after))
             self._mark_peers(peers.peers_affected_by_task(before, after))
 
-    def _mark_service(self, view: View, changed: ObjectChange) -> None:
-        services = [s for s in (changed.before, changed.after) if isinstance(s, Service)]
+    def _mark_service(self, view: View, change: ObjectChange) -> None:
+        services = [s for s in (change.before, change.after) if isinstance(s, Service)]
         networks = dict.fromkeys(id for service in services for id in networks_of_service(service))
-        self.mark_endpoints(endpoints.endpoint_id(changed.object.id, network_id) for network_id in networks)
+        self.mark_endpoints(endpoints.endpoint_id(change.object.id, network_id) for network_id in networks)
         if len({service.account for service in services}) > 1:
-            self._mark_credentials(view, changed.object.id)
+            self._mark_credentials(view, change.object.id)
         if len(services) > 1 and _spec_changed_in_place(*services):
-            for task in view.find(Task, "service", changed.object.id):
+            for task in view.find(Task, "service", change.object.id):
                 if task.node_id in self._nodes:
                     self._nodes[task.node_id].mark_dirty("tasks", task.id)
 
@@ -173,46 +173,46 @@ class SubscriptionIndex:
                 self._nodes[task.node_id].mark_dirty("tasks", task.id)
                 self._nodes[task.node_id].mark_dirty("accounts", service_id)
 
-    def _mark_network(self, view: View, id: str, changed: ObjectChange) -> None:
-        network = changed.object
+    def _mark_network(self, view: View, id: str, change: ObjectChange) -> None:
+        network = change.object
         assert isinstance(network, Network)
         everywhere = network.spec.ingress
-        for holder in list(self._nodes.values() if everywhere else self._subscribers_of("networks", id)):
-            holder.mark_dirty("networks", id)
+        for subscriber in list(self._nodes.values() if everywhere else self._subscribers_of("networks", id)):
+            subscriber.mark_dirty("networks", id)
         # Tasks embed their networks. Networks change rarely, so scanning their tasks is acceptable.
         for task in view.find(Task, "network", id):
             if task.node_id in self._nodes:
                 self._nodes[task.node_id].mark_dirty("tasks", task.id)
         self.mark_endpoints(endpoints.endpoint_id(service.id, id) for service in view.find(Service, "network", id))
 
-    def _mark_node(self, view: View, changed: ObjectChange) -> None:
-        before, after = changed.before, changed.after
+    def _mark_node(self, view: View, change: ObjectChange) -> None:
+        before, after = change.before, change.after
         assert isinstance(before, Node | None)
         assert isinstance(after, Node | None)
         self._mark_peers(peers.peers_affected_by_node(view, before, after))
         self.mark_endpoints(endpoints.endpoints_affected_by_node(view, before, after))
-        for home in volume_placements.placements_affected_by_node(view, changed):
-            self._mark_placement(ObjectChange(home, home))
-        holder = self._nodes.get(changed.object.id)
-        if holder is not None and after is None:
-            holder.close("the node was removed from the cluster")
-        elif holder is not None:
-            self._mark_attached_networks(changed)
+        for placement in volume_placements.placements_affected_by_node(view, change):
+            self._mark_placement(ObjectChange(placement, placement))
+        subscriber = self._nodes.get(change.object.id)
+        if subscriber is not None and after is None:
+            subscriber.close("the node was removed from the cluster")
+        elif subscriber is not None:
+            self._mark_attached_networks(change)
 
-    def _mark_placement(self, changed: ObjectChange) -> None:
-        for node_id in volume_placements.affected_nodes(changed):
+    def _mark_placement(self, change: ObjectChange) -> None:
+        for node_id in volume_placements.affected_nodes(change):
             if node_id in self._nodes:
-                self._nodes[node_id].mark_dirty("homes", changed.object.id)
+                self._nodes[node_id].mark_dirty("homes", change.object.id)
 
-    def _mark_cluster(self, changed: ObjectChange) -> None:
+    def _mark_cluster(self, change: ObjectChange) -> None:
         """Invalidate all peers if the data path port changed. A cluster sets the port once, when it has few peers."""
-        ports = [c.data_path_port for c in (changed.before, changed.after) if isinstance(c, Cluster)]
+        ports = [c.data_path_port for c in (change.before, change.after) if isinstance(c, Cluster)]
         if len(set(ports)) > 1:
             self._mark_peers(list(self._peers))
 
-    def _mark_content(self, id: str, changed: ObjectChange) -> None:
-        concerned = [c.wanted for c in (changed.before, changed.after) if isinstance(c, RegistryContent)]
-        for node_id in dict.fromkeys(node_id for wanted in concerned for node_id in wanted):
+    def _mark_content(self, id: str, change: ObjectChange) -> None:
+        node_lists = [c.wanted for c in (change.before, change.after) if isinstance(c, RegistryContent)]
+        for node_id in dict.fromkeys(node_id for ids in node_lists for node_id in ids):
             if node_id in self._nodes:
                 self._nodes[node_id].mark_dirty("holds", id)
 
@@ -221,10 +221,10 @@ class SubscriptionIndex:
             self._peers.pop(id, None)
             self._mark_subscribers("networks", peers.peer_network_id(id), id, as_kind="peers")
 
-    def _mark_attached_networks(self, changed: ObjectChange) -> None:
-        before, after = ([*n.guests] if isinstance(n, Node) else [] for n in (changed.before, changed.after))
+    def _mark_attached_networks(self, change: ObjectChange) -> None:
+        before, after = ([*n.guests] if isinstance(n, Node) else [] for n in (change.before, change.after))
         for guest in [guest for guest in (*before, *after) if guest not in before or guest not in after]:
-            self._nodes[changed.object.id].mark_dirty("networks", guest.network_id)
+            self._nodes[change.object.id].mark_dirty("networks", guest.network_id)
 
     def mark_endpoints(self, ids: Iterable[str]) -> None:
         """Invalidate these endpoints and mark them dirty for the nodes on their networks."""
@@ -232,9 +232,9 @@ class SubscriptionIndex:
             self._endpoints.pop(id, None)
             self._mark_subscribers("networks", id.partition("/")[2], id, as_kind="endpoints")
 
-    def _mark_subscribers(self, kind: str, id: str, marked: str, *, as_kind: str = "") -> None:
-        for holder in self._subscribers_of(kind, id):
-            holder.mark_dirty(as_kind or kind, marked)
+    def _mark_subscribers(self, kind: str, id: str, dirty_id: str, *, as_kind: str = "") -> None:
+        for subscriber in self._subscribers_of(kind, id):
+            subscriber.mark_dirty(as_kind or kind, dirty_id)
 
     def _subscribers_of(self, kind: str, id: str) -> Iterator[Subscriber]:
         yield from tuple(self._subscribers.get((kind, id), {}).values())
@@ -261,7 +261,7 @@ def _spec_changed_in_place(before: Service, after: Service) -> bool:
     old_container, new_container = old.task_template.container_spec, new.task_template.container_spec
     if old_container and new_container and old_container.mounts != new_container.mounts:
         return True
-    wishes = {keeps_running_unhealthy(spec.labels, spec.task_template) for spec in (old, new)}
-    return len(wishes) > 1 or (
+    policies = {keeps_running_unhealthy(spec.labels, spec.task_template) for spec in (old, new)}
+    return len(policies) > 1 or (
         old.task_template is not new.task_template and differs_only_in_files(old.task_template, new.task_template)
     )

@@ -16,27 +16,29 @@ def placement_for_node(view: View, id: str, node_id: str) -> VolumeHome | None:
 
     The reported states are reduced to which nodes have a replica. The rest changes constantly and would cause repeated updates.
     """
-    home = view.get(VolumeHome, id)
-    if home is None or node_id not in placement_node_ids(home):
+    placement = view.get(VolumeHome, id)
+    if placement is None or node_id not in placement_node_ids(placement):
         return None
-    others = (view.get(Node, other) for other in sorted({*placement_node_ids(home)} - {node_id}))
+    others = (view.get(Node, other) for other in sorted({*placement_node_ids(placement)} - {node_id}))
     addresses = {other.id: other.description.peers for other in others if other and other.description.peers}
-    copies = {other: VolumeState(number=1) for other, state in sorted(home.states.items()) if state.taken != EPOCH}
-    return replace(home, states=copies, addresses=addresses, version=Version(), updated_at=EPOCH)
+    replicas = {
+        other: VolumeState(number=1) for other, state in sorted(placement.states.items()) if state.taken != EPOCH
+    }
+    return replace(placement, states=replicas, addresses=addresses, version=Version(), updated_at=EPOCH)
 
 
-def affected_nodes(changed: ObjectChange) -> set[str]:
+def affected_nodes(change: ObjectChange) -> set[str]:
     """Return the IDs of the nodes that a placement change may affect."""
     return {
         id
-        for home in (changed.before, changed.after)
-        if isinstance(home, VolumeHome)
-        for id in placement_node_ids(home)
+        for placement in (change.before, change.after)
+        if isinstance(placement, VolumeHome)
+        for id in placement_node_ids(placement)
     }
 
 
-def placements_affected_by_node(view: View, changed: ObjectChange) -> Iterator[VolumeHome]:
+def placements_affected_by_node(view: View, change: ObjectChange) -> Iterator[VolumeHome]:
     """Yield the placements that involve a node whose peer address has changed."""
-    nodes = [node for node in (changed.before, changed.after) if isinstance(node, Node)]
+    nodes = [node for node in (change.before, change.after) if isinstance(node, Node)]
     if len({node.description.peers for node in nodes}) > 1:
-        yield from view.find(VolumeHome, "node", changed.object.id)
+        yield from view.find(VolumeHome, "node", change.object.id)

@@ -45,13 +45,13 @@ class VolumeStateWriter:
     def put(self, node_id: str, states: Mapping[str, VolumeState], *, whole: bool) -> None:
         """Queue a node's states. With `whole`, the report is complete, so the node has no data for any other volume."""
         view = self._store.view()
-        gone = [home for home in view.find(VolumeHome, "node", node_id) if node_id in home.states] if whole else []
-        told = {
+        previous = [p for p in view.find(VolumeHome, "node", node_id) if node_id in p.states] if whole else []
+        reported = {
             name: _normalize_state(view, state) for name, state in states.items() if view.find(VolumeHome, "name", name)
         }
-        for name, state in ({home.spec.name: VolumeState() for home in gone} | told).items():
+        for name, state in ({p.spec.name: VolumeState() for p in previous} | reported).items():
             self._pending[node_id, name] = state
-            if any(home.closed and state.handed == home.closing for home in view.find(VolumeHome, "name", name)):
+            if any(p.closed and state.handed == p.closing for p in view.find(VolumeHome, "name", name)):
                 self._urgent.set()
         if self._pending:
             self._has_pending.set()
@@ -61,46 +61,48 @@ class VolumeStateWriter:
             await self._has_pending.wait()
             await wait_event(BATCH_DELAY, self._urgent)
             self._urgent.clear()
-            batch = {said: self._pending.pop(said) for said in [*islice(self._pending, BATCH_SIZE)]}
+            batch = {key: self._pending.pop(key) for key in [*islice(self._pending, BATCH_SIZE)]}
             if not self._pending:
                 self._has_pending.clear()
             await self._commit(batch)
 
     async def _commit(self, batch: Mapping[StateKey, VolumeState]) -> None:
         """Commit a batch. Control loops modify the same placements, so on a conflict the batch is halved and retried on a fresh view."""
-        pieces = [dict(batch)]
-        while pieces:
-            piece = pieces.pop()
+        chunks = [dict(batch)]
+        while chunks:
+            chunk = chunks.pop()
             try:
-                if wanted := placement_changes(self._store.view(), piece):
-                    await self._store.commit(wanted)
+                if changes := placement_changes(self._store.view(), chunk):
+                    await self._store.commit(changes)
             except VersionConflict:
-                items, middle = [*piece.items()], (len(piece) + 1) // 2
-                pieces += [dict(half) for half in (items[:middle], items[middle:]) if half]
+                items, middle = [*chunk.items()], (len(chunk) + 1) // 2
+                chunks += [dict(half) for half in (items[:middle], items[middle:]) if half]
             except (Unavailable, NoSpace):
-                pieces.append(piece)
+                chunks.append(chunk)
                 await asyncio.sleep(COMMIT_RETRY_DELAY)
 
 
 def placement_changes(view: View, batch: Mapping[StateKey, VolumeState]) -> list[Put]:
     """Return the placement updates for these states. An empty state is recorded only for the primary."""
-    found: dict[str, dict[str, VolumeState]] = {}
-    homes = {name: home for _, name in batch for home in view.find(VolumeHome, "name", name)}
+    updated: dict[str, dict[str, VolumeState]] = {}
+    by_name = {name: placement for _, name in batch for placement in view.find(VolumeHome, "name", name)}
     for (node_id, name), state in batch.items():
-        if home := homes.get(name):
-            states = found.setdefault(name, dict(home.states))
+        if placement := by_name.get(name):
+            states = updated.setdefault(name, dict(placement.states))
             states.pop(node_id, None)
-            if state != VolumeState() or node_id == home.node_id:
+            if state != VolumeState() or node_id == placement.node_id:
                 states[node_id] = state
-    return [Put(replace(homes[name], states=states)) for name, states in found.items() if states != homes[name].states]
+    return [
+        Put(replace(by_name[name], states=states)) for name, states in updated.items() if states != by_name[name].states
+    ]
 
 
 def _normalize_state(view: View, state: VolumeState) -> VolumeState:
     """Truncate a reported state, and replace the node IDs in its error with names, which workers do not know."""
 
-    def name(found: re.Match[str]) -> str:
-        node = view.get(Node, found[0])
-        return node_name(node) if node else found[0]
+    def name(match: re.Match[str]) -> str:
+        node = view.get(Node, match[0])
+        return node_name(node) if node else match[0]
 
     return replace(
         state,

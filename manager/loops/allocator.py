@@ -77,8 +77,8 @@ class Allocator:
         match kind:
             case "networks":
                 waiting = (network for network in view.all(Network) if not subnets.is_network_allocated(network))
-                done = filter(None, (subnets.allocate_network(view, network) for network in waiting))
-                return [Put(network) for network in islice(done, 1)]
+                allocated = filter(None, (subnets.allocate_network(view, network) for network in waiting))
+                return [Put(network) for network in islice(allocated, 1)]
             case "service":
                 return [*self._allocate_services(view, [id])]
             case "services":
@@ -103,14 +103,14 @@ class Allocator:
     def _allocate_tasks(self, view: View) -> Iterator[Change | Requeue]:
         networks, changed = NetworkAllocators(view), 0
         for task in self._queue.peek(view, BATCH_SIZE):
-            done = (
+            allocated = (
                 _allocate_task(view, networks, task) if task.desired_state.order <= TaskState.COMPLETE.order else task
             )
-            if done == task:
+            if allocated == task:
                 self._queue.discard(task)
             else:
                 changed += 1
-                yield Put(done)
+                yield Put(allocated)
         if len(self._queue) > changed:
             yield Requeue("tasks", view.now)
 
@@ -161,12 +161,12 @@ def _allocate_attachments(
     view: View, networks: NetworkAllocators, service: Service, task: Task
 ) -> Iterator[NetworkAttachment]:
     spec = template_at_version(service, task.spec_version.index)
-    asked = {attachment.target: attachment for attachment in spec.networks}
+    configs = {attachment.target: attachment for attachment in spec.networks}
     overlays = {network.id for network in service_overlay_networks(view, service)}
-    for id in dict.fromkeys((*overlays - {*asked}, *asked)):
-        config = asked.get(id)
-        wishes = [wish for wish in (config.ipv4_address, config.ipv6_address) if wish] if config else []
-        addresses = networks.allocate(id, wishes) if id in overlays else []
+    for id in dict.fromkeys((*overlays - {*configs}, *configs)):
+        config = configs.get(id)
+        requested = [ip for ip in (config.ipv4_address, config.ipv6_address) if ip] if config else []
+        addresses = networks.allocate(id, requested) if id in overlays else []
         yield NetworkAttachment(
             network_id=id,
             addresses=addresses,

@@ -72,11 +72,11 @@ class Rebalancer(TaskCreatingLoop):
         if cluster is None:
             return []
         if key == NODES:
-            by_itself = (
+            automatic = (
                 cluster.rebalances and cluster.rebalancing is None and not find_outdated_manager(view, REBALANCING)
             )
-            return [Put(replace(cluster, rebalancing=view.now + AUTO_REBALANCE_DELAY))] if by_itself else []
-        steps = [step for made in [*self._moving.values()] for step in self._advance_move(view, made)]
+            return [Put(replace(cluster, rebalancing=view.now + AUTO_REBALANCE_DELAY))] if automatic else []
+        steps = [step for task in [*self._moving.values()] for step in self._advance_move(view, task)]
         if self._moving:
             return [*steps, Requeue(MOVES, view.now + POLL_INTERVAL)]
         if cluster.rebalancing is None:
@@ -87,39 +87,39 @@ class Rebalancer(TaskCreatingLoop):
         return [*self._start_moves(view)] or [Put(replace(cluster, rebalancing=None))]
 
     def _start_moves(self, view: View) -> Iterator[Change]:
-        found = plan_moves(
+        moves = plan_moves(
             view, self._usage.node_loads(view), MAX_CONCURRENT_MOVES, self._failed_services, at_once=True
         )
-        for service, old, node_id in found:
+        for service, old, node_id in moves:
             task = new_task(service, self._new_id(), slot=old.slot, node_id=node_id)
             yield Put(replace(task, replaces=old.id, restarts=old.restarts))
 
-    def _advance_move(self, view: View, made: Task) -> Iterator[Change]:
+    def _advance_move(self, view: View, replacement: Task) -> Iterator[Change]:
         """Yield the next step of a move, and stop tracking the move once it is finished."""
-        task, old = view.get(Task, made.id), view.get(Task, made.replaces)
-        serves = old is not None and should_run(old)
+        task, old = view.get(Task, replacement.id), view.get(Task, replacement.replaces)
+        old_active = old is not None and should_run(old)
         if task is None or not should_run(task):
-            if serves:
-                self._failed_services.add(made.service_id)
-            del self._moving[made.id]
+            if old_active:
+                self._failed_services.add(replacement.service_id)
+            del self._moving[replacement.id]
         elif task.status.state.order < TaskState.ASSIGNED.order:
-            if not serves or view.now > task.created_at + SCHEDULING_TIMEOUT:
+            if not old_active or view.now > task.created_at + SCHEDULING_TIMEOUT:
                 yield remove_task(task)  # its slot can then be filled on any node
         elif old is None or is_task_stopped(view, old):
-            del self._moving[made.id]
-        elif serves and _is_stable(view, task):
+            del self._moving[replacement.id]
+        elif old_active and _is_stable(view, task):
             yield shut_down_task(old)
-        elif serves and view.now > task.created_at + STARTUP_TIMEOUT:
+        elif old_active and view.now > task.created_at + STARTUP_TIMEOUT:
             yield remove_task(task)
 
 
 def _is_stable(view: View, task: Task) -> bool:
     """Return whether the task has been healthy for the service's update monitor period."""
     service, status = view.get(Service, task.service_id), task.status
-    given = service.spec.update_config if service else None
-    watched = timedelta_from_ns((given and given.monitor) or UpdateConfig().monitor)
+    config = service.spec.update_config if service else None
+    monitor = timedelta_from_ns((config and config.monitor) or UpdateConfig().monitor)
     is_up = status.state is TaskState.RUNNING and status.healthy
-    return is_up and pending_deadline(status.up_since or status.timestamp, watched, view.now) is None
+    return is_up and pending_deadline(status.up_since or status.timestamp, monitor, view.now) is None
 
 
 def _is_schedulable_node(node: object) -> bool:

@@ -51,15 +51,15 @@ class BlobReplicationLoop:
 def _reconcile_node(view: View, key: str) -> list[Change | Requeue]:
     """Reconcile the content assigned to a node and, if the node can accept more, all under-replicated content."""
     node = view.get(Node, key.removeprefix(NODE_PREFIX))
-    concerned = {content.id: content for content in view.find(RegistryContent, "node", key.removeprefix(NODE_PREFIX))}
+    affected = {content.id: content for content in view.find(RegistryContent, "node", key.removeprefix(NODE_PREFIX))}
     if node is not None and can_store_content(node):
         for count in range(registry_config(view).copies):
-            concerned |= {content.id: content for content in view.find(RegistryContent, "count", str(count))}
+            affected |= {content.id: content for content in view.find(RegistryContent, "count", str(count))}
     changes: list[Change | Requeue] = [
-        change for content in concerned.values() for change in reconcile_content(view, content)
+        change for content in affected.values() for change in reconcile_content(view, content)
     ]
     due = replica_expiry(view, node) if node is not None else None
-    if due is not None and view.now < due and concerned:
+    if due is not None and view.now < due and affected:
         changes.append(Requeue(key, due))
     return changes
 

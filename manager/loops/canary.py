@@ -16,18 +16,18 @@ from manager.store.base import Change, Put, View
 
 def advance_canary(view: View, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
     """Yield the next step of the canary phase. The canary can become incomplete again after node loss or scaling."""
-    given = service.spec.canary
-    if given is None:
+    canary = service.spec.canary
+    if canary is None:
         yield Put(promote_canary(service, view.now))
-    elif rollout.outdated_slots or rollout.in_progress_slots or (given.quiet and awaits_approval(service)):
-        if (wish := resume_canary(service)) != service:
-            yield Put(wish)
+    elif rollout.outdated_slots or rollout.in_progress_slots or (canary.quiet and awaits_approval(service)):
+        if (updated := resume_canary(service)) != service:
+            yield Put(updated)
     elif until := rollout.monitor_deadline:
         yield Requeue(service.id, until)
-    elif given.quiet:
-        yield from _await_quiet_period(view, service, rollout, given.quiet)
-    elif (wish := request_approval(service, _approval_message(service, rollout), view.now)) != service:
-        yield Put(wish)
+    elif canary.quiet:
+        yield from _await_quiet_period(view, service, rollout, canary.quiet)
+    elif (updated := request_approval(service, _approval_message(service, rollout), view.now)) != service:
+        yield Put(updated)
 
 
 def _await_quiet_period(view: View, service: Service, rollout: Rollout, quiet: int) -> Iterator[Change | Requeue]:
@@ -36,17 +36,17 @@ def _await_quiet_period(view: View, service: Service, rollout: Rollout, quiet: i
     A clock that was ahead can only lengthen it.
     """
     since = rollout.canary_healthy_since
-    end = since + timedelta_from_ns(quiet) if since else None
-    if end and end <= view.now:
+    deadline = since + timedelta_from_ns(quiet) if since else None
+    if deadline and deadline <= view.now:
         yield Put(promote_canary(service, view.now))
         return
-    then = f"follow at {end:%Y-%m-%d %H:%M:%S} UTC, unless it fails" if end else "wait until it runs"
+    outlook = f"follow at {deadline:%Y-%m-%d %H:%M:%S} UTC, unless it fails" if deadline else "wait until it runs"
     assert service.update_status is not None
-    status = replace(service.update_status, message=_progress_message(rollout, then) + rollout.failure_summary)
+    status = replace(service.update_status, message=_progress_message(rollout, outlook) + rollout.failure_summary)
     if status != service.update_status:
         yield Put(replace(service, update_status=status))
-    if end:
-        yield Requeue(service.id, end)
+    if deadline:
+        yield Requeue(service.id, deadline)
 
 
 def _approval_message(service: Service, rollout: Rollout) -> str:
@@ -54,6 +54,8 @@ def _approval_message(service: Service, rollout: Rollout) -> str:
     return _progress_message(rollout, step) + rollout.failure_summary
 
 
-def _progress_message(rollout: Rollout, others: str) -> str:
-    number = len(rollout.canary_slots)
-    return f"{number} of {len(rollout.slots)} tasks {'has' if number == 1 else 'have'} the new version, the others {others}"
+def _progress_message(rollout: Rollout, outlook: str) -> str:
+    count = len(rollout.canary_slots)
+    return (
+        f"{count} of {len(rollout.slots)} tasks {'has' if count == 1 else 'have'} the new version, the others {outlook}"
+    )

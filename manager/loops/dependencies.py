@@ -50,11 +50,11 @@ class DependencyLoop:
                 for service in view.find(Service, "depends_on", id)
                 for change in _reconcile_service(view, service)
             ]
-        needed = view.get(Service, id)
-        dependent = view.find(Service, "depends_on", needed.spec.name.lower()) if needed else ()
+        dependency = view.get(Service, id)
+        dependents = view.find(Service, "depends_on", dependency.spec.name.lower()) if dependency else ()
         return [
             change
-            for service in dependent
+            for service in dependents
             if awaits_dependencies(service)
             for change in _reconcile_service(view, service)
         ]
@@ -63,23 +63,23 @@ class DependencyLoop:
 def _reconcile_service(view: View, service: Service) -> Iterator[Change]:
     if service.pending_delete or not service.spec.depends_on:
         return
-    followed, status = _dependency_generations(view, service), service.update_status
+    generations, status = _dependency_generations(view, service), service.update_status
     if not awaits_dependencies(service):
-        changed = any(service.followed.get(name, now) != now for name, now in followed.items())
+        changed = any(service.followed.get(name, current) != current for name, current in generations.items())
         if changed and not is_job(service) and (status is None or status.completed_at is not None):
             yield Put(force_new_version(service))
-        elif followed.keys() - service.followed.keys():
-            yield Put(replace(service, followed=service.followed | followed))
+        elif generations.keys() - service.followed.keys():
+            yield Put(replace(service, followed=service.followed | generations))
     elif first_unmet_dependency(view, service) is None:
         if status is not None and status.completed_at is None:
             status = replace(status, started_at=view.now)
-        yield Put(replace(service, cleared=current_generation(service), followed=followed, update_status=status))
+        yield Put(replace(service, cleared=current_generation(service), followed=generations, update_status=status))
 
 
 def _dependency_generations(view: View, service: Service) -> dict[str, tuple[int, int]]:
     """Return the (spec version, job iteration) of each dependency that has `restart` set and whose update has finished."""
     pairs = ((d.service, resolve_dependency(view, service, d)) for d in service.spec.depends_on if d.restart)
-    return {name: current_generation(found) for name, found in pairs if found is not None and is_rollout_settled(found)}
+    return {name: current_generation(dep) for name, dep in pairs if dep is not None and is_rollout_settled(dep)}
 
 
 def _phase_changed(change: ObjectChange) -> bool:

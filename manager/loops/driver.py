@@ -88,7 +88,6 @@ class LeaderTerm:
                 await self._wait_for_change(None if wake is None else (wake - view.now).total_seconds())
 
     async def _wait_for_change(self, timeout: float | None) -> None:
-        """Wait for the next store event, for at most `timeout` seconds."""
         self._store_changed.clear()
         await wait_wall_clock(timeout, self._store_changed)
 

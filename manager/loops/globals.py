@@ -83,5 +83,7 @@ class GlobalServiceLoop(TaskCreatingLoop):
         ):
             yield from map(remove_task, alive)
         elif not alive and accepts_tasks(node) and not (tasks and is_slot_finished(service, tasks)):
-            waits = not all(is_task_stopped(view, task) for task in tasks)
-            yield Put(new_task(service, self._new_id(), node_id=node_id, ready=waits, version=stable_version(service)))
+            must_wait = not all(is_task_stopped(view, task) for task in tasks)
+            yield Put(
+                new_task(service, self._new_id(), node_id=node_id, ready=must_wait, version=stable_version(service))
+            )

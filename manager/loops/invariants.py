@@ -29,18 +29,18 @@ def check_transition(change: ObjectChange) -> list[str]:
     """Return the violations in one change: a task never regresses or changes nodes, and a new primary requires a higher epoch."""
     before, after = change.before, change.after
     if isinstance(before, VolumeHome) and isinstance(after, VolumeHome):
-        counted = after.number > before.number or (after.number, after.node_id) == (before.number, before.node_id)
-        return [] if counted else [f"volume {after.spec.name} has another home with number {after.number}"]
+        valid = after.number > before.number or (after.number, after.node_id) == (before.number, before.node_id)
+        return [] if valid else [f"volume {after.spec.name} has another home with number {after.number}"]
     if not isinstance(before, Task) or not isinstance(after, Task):
         return []
-    wrong = []
+    violations = []
     if after.status.state.order < before.status.state.order:
-        wrong.append(f"task {after.id} went back from {before.status.state} to {after.status.state}")
+        violations.append(f"task {after.id} went back from {before.status.state} to {after.status.state}")
     if after.desired_state.order < before.desired_state.order:
-        wrong.append(f"task {after.id} is wanted {after.desired_state} after {before.desired_state}")
+        violations.append(f"task {after.id} is wanted {after.desired_state} after {before.desired_state}")
     if before.node_id and after.node_id != before.node_id:
-        wrong.append(f"task {after.id} moved from {before.node_id} to {after.node_id}")
-    return wrong
+        violations.append(f"task {after.id} moved from {before.node_id} to {after.node_id}")
+    return violations
 
 
 def _check_slots(view: View) -> Iterator[str]:
@@ -55,15 +55,15 @@ def _check_slots(view: View) -> Iterator[str]:
 
 
 def _check_addresses(view: View) -> Iterator[str]:
-    taken: Counter[tuple[str, int]] = Counter()
+    counts: Counter[tuple[str, int]] = Counter()
     for service in view.all(Service):
-        taken.update((vip.network_id, address_to_int(vip.addr)) for vip in service.endpoint.virtual_ips)
+        counts.update((vip.network_id, address_to_int(vip.addr)) for vip in service.endpoint.virtual_ips)
     for task in view.all(Task):
         if not task.status.state.terminal:
-            taken.update(
+            counts.update(
                 (a.network_id, address_to_int(text)) for a in task.networks_attachments for text in a.addresses
             )
-    yield from (f"address {address} is taken {count} times" for address, count in taken.items() if count > 1)
+    yield from (f"address {address} is taken {count} times" for address, count in counts.items() if count > 1)
 
 
 def _check_ingress_ports(view: View) -> Iterator[str]:
@@ -86,5 +86,5 @@ def _check_task_assignment(view: View) -> Iterator[str]:
             yield f"task {task.id} is {task.status.state} on no node"
 
 
-def _check_unique(what: str, keys: Iterable[tuple[str, int]]) -> Iterator[str]:
-    yield from (f"{what} {key} is taken {count} times" for key, count in Counter(keys).items() if count > 1)
+def _check_unique(label: str, keys: Iterable[tuple[str, int]]) -> Iterator[str]:
+    yield from (f"{label} {key} is taken {count} times" for key, count in Counter(keys).items() if count > 1)

@@ -54,23 +54,23 @@ class JobLoop(TaskCreatingLoop):
     def _reconcile_job(self, view: View, service: Service) -> Iterator[Change]:
         if service.pending_delete:
             return
-        known, present = {run.number for run in list_runs(service)}, {run.number: run for run in active_runs(service)}
-        of_runs: dict[int, list[Task]] = {number: [] for number in present}
-        clear = True  # False while a task of a finished run is still stopping
+        recorded, active = {run.number for run in list_runs(service)}, {run.number: run for run in active_runs(service)}
+        run_tasks: dict[int, list[Task]] = {number: [] for number in active}
+        drained = True  # False while a task of a finished run is still stopping
         for task in view.find(Task, "service", service.id):
             number = task.job_iteration.index if task.job_iteration else -1
-            if number not in known or (service.stopped and not task.status.state.terminal):
+            if number not in recorded or (service.stopped and not task.status.state.terminal):
                 if task.desired_state != TaskState.REMOVE:
                     yield remove_task(task)
-            elif number in present:
-                of_runs[number].append(task)
+            elif number in active:
+                run_tasks[number].append(task)
             elif not task.status.state.terminal:
-                clear = clear and is_task_stopped(view, task)
+                drained = drained and is_task_stopped(view, task)
                 if should_run(task):
                     yield shut_down_task(task)
-        if clear and not service.stopped:
-            for number, tasks in of_runs.items():
-                yield from self._reconcile_run(view, service, present[number], group_by_slot(tasks))
+        if drained and not service.stopped:
+            for number, tasks in run_tasks.items():
+                yield from self._reconcile_run(view, service, active[number], group_by_slot(tasks))
 
     def _reconcile_run(
         self, view: View, service: Service, run: JobRun, slots: dict[str, list[Task]]
@@ -81,11 +81,11 @@ class JobLoop(TaskCreatingLoop):
 
     def _create_replicated_tasks(self, service: Service, run: JobRun, slots: dict[str, list[Task]]) -> Iterator[Change]:
         concurrent, total = desired_replicas(service.spec.mode) or 0, total_completions(service.spec.mode) or 0
-        through = [tasks for tasks in slots.values() if is_job_slot_done(service, tasks)]
+        done = [tasks for tasks in slots.values() if is_job_slot_done(service, tasks)]
         active = [
             tasks for tasks in slots.values() if not is_job_slot_done(service, tasks) and any(map(should_run, tasks))
         ]
-        taken = {tasks[0].slot for tasks in (*through, *active)}
+        taken = {tasks[0].slot for tasks in (*done, *active)}
         free = (slot for slot in range(1, total + len(taken) + 1) if slot not in taken)
         for _ in range(min(concurrent - len(active), total - len(taken))):
             yield Put(new_task(service, self._new_id(), slot=next(free), run=run))
@@ -93,9 +93,9 @@ class JobLoop(TaskCreatingLoop):
     def _create_global_tasks(
         self, view: View, service: Service, run: JobRun, slots: dict[str, list[Task]]
     ) -> Iterator[Change]:
-        on_nodes = {tasks[0].node_id: tasks for tasks in slots.values()}
+        by_node = {tasks[0].node_id: tasks for tasks in slots.values()}
         for node in view.all(Node):
-            tasks = on_nodes.get(node.id, [])
+            tasks = by_node.get(node.id, [])
             free = not tasks or not (any(map(should_run, tasks)) or is_job_slot_done(service, tasks))
             if free and accepts_tasks(node) and node_allows(node, service.spec.task_template):
                 yield Put(new_task(service, self._new_id(), node_id=node.id, run=run))

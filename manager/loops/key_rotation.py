@@ -65,12 +65,14 @@ class KeyRotationLoop:
             return []
         if cluster.next_key and managers_missing_next_key(cluster, view.all(Node)):
             return []
-        wanted = self._vault.find_key(desired_key_digest(cluster))
-        if wanted is None:
+        new_key = self._vault.find_key(desired_key_digest(cluster))
+        if new_key is None:
             return [Requeue(QUEUE_KEY, view.now + KEY_POLL_INTERVAL)]
-        if batch := [*islice(_reencrypt_objects(view, self._vault, wanted), BATCH_SIZE)]:
+        if batch := [*islice(_reencrypt_objects(view, self._vault, new_key), BATCH_SIZE)]:
             return [*batch, Requeue(QUEUE_KEY, view.now)]
-        sealed = replace(_reencrypt_cluster(cluster, self._vault, wanted), key=desired_key_digest(cluster), next_key="")
+        sealed = replace(
+            _reencrypt_cluster(cluster, self._vault, new_key), key=desired_key_digest(cluster), next_key=""
+        )
         return [Put(sealed), Requeue(QUEUE_KEY, view.now + FINAL_SWEEP_DELAY)] if sealed != cluster else []
 
 
@@ -88,29 +90,29 @@ def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
         if sealed != secret.spec.data:
             yield Put(replace(secret, spec=replace(secret.spec, data=sealed)))
     for certificate in view.all(WebCertificate):
-        given = certificate.sealed_key, certificate.order
-        sealed_key, order = (vault.reseal(certificate.id, one, key) for one in given)
-        if (sealed_key, order) != given:
+        current = certificate.sealed_key, certificate.order
+        sealed_key, order = (vault.reseal(certificate.id, item, key) for item in current)
+        if (sealed_key, order) != current:
             yield Put(replace(certificate, sealed_key=sealed_key, order=order))
-    keepers: list[Receiver | BackupTarget | RegistryAccount] = [
+    objects: list[Receiver | BackupTarget | RegistryAccount] = [
         *view.all(Receiver),
         *view.all(BackupTarget),
         *view.all(RegistryAccount),
     ]
-    for one in keepers:
-        if (sealed := vault.reseal(one.id, one.sealed, key)) != one.sealed:
-            yield Put(replace(one, sealed=sealed))
+    for item in objects:
+        if (sealed := vault.reseal(item.id, item.sealed, key)) != item.sealed:
+            yield Put(replace(item, sealed=sealed))
     for user in view.all(User):
-        tokens = [replace(one, refresh=vault.reseal(user.id, one.refresh, key)) for one in user.tokens]
+        tokens = [replace(item, refresh=vault.reseal(user.id, item.refresh, key)) for item in user.tokens]
         if tokens != user.tokens:
             yield Put(replace(user, tokens=tokens))
     for stack in view.all(Stack):
-        known = vault.reseal(pull_credentials.credentials_seal_id(stack.id), stack.accounts, key)
-        if (changed := replace(revision_contents.reseal_stack_contents(stack, vault, key), accounts=known)) != stack:
-            yield Put(changed)
+        accounts = vault.reseal(pull_credentials.credentials_seal_id(stack.id), stack.accounts, key)
+        if (updated := replace(revision_contents.reseal_stack_contents(stack, vault, key), accounts=accounts)) != stack:
+            yield Put(updated)
     for service in view.all(Service):
-        name = pull_credentials.credentials_seal_id(service.id)
-        account, previous = (vault.reseal(name, one, key) for one in (service.account, service.previous_account))
+        seal_id = pull_credentials.credentials_seal_id(service.id)
+        account, previous = (vault.reseal(seal_id, item, key) for item in (service.account, service.previous_account))
         if (account, previous) != (service.account, service.previous_account):
             yield Put(replace(service, account=account, previous_account=previous))
 

@@ -23,11 +23,11 @@ def startable_tasks(view: View, service: Service, tasks: Iterable[Task]) -> Iter
     if not service.spec.one_by_one:
         yield from tasks
         return
-    free = all(is_running_healthy(task) for task in view.find(Task, "service", service.id) if should_run(task))
+    may_start = all(is_running_healthy(task) for task in view.find(Task, "service", service.id) if should_run(task))
     for task in tasks:
-        if free or slot_has_data(view, service, task):
+        if may_start or slot_has_data(view, service, task):
             yield task
-            free = False
+            may_start = False
 
 
 def has_ordered_slots(service: Service) -> bool:
@@ -50,8 +50,8 @@ def replaceable_slots(view: View, service: Service, slots: Sequence[SlotProgress
     """
     if not service.spec.one_by_one:
         return slots
-    weak = [slot for slot in slots if not any(map(is_running_healthy, slot.old))]
-    return weak or [slot for slot in slots[:1] if find_unhealthy_peer(view, service, slot.number) is None]
+    unhealthy = [slot for slot in slots if not any(map(is_running_healthy, slot.old))]
+    return unhealthy or [slot for slot in slots[:1] if find_unhealthy_peer(view, service, slot.number) is None]
 
 
 def can_evict(view: View, service: Service, task: Task) -> bool:

@@ -32,9 +32,9 @@ class OrphanLoop:
         return (node.id,)
 
     def start(self, view: View) -> Iterable[str]:
-        known = {node.id: node.status.state for node in view.all(Node)}
-        gone = dict.fromkeys(task.node_id for task in view.all(Task) if task.node_id and task.node_id not in known)
-        return [*gone, *(id for id, state in known.items() if state == "down")]
+        states = {node.id: node.status.state for node in view.all(Node)}
+        removed = dict.fromkeys(task.node_id for task in view.all(Task) if task.node_id and task.node_id not in states)
+        return [*removed, *(id for id, state in states.items() if state == "down")]
 
     def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         node = view.get(Node, key)

@@ -68,9 +68,9 @@ def service_removal_changes(view: View, service: Service) -> list[Change]:
     Each task gets its own copy of the spec, which it needs until its worker has stopped it.
     """
     tasks = [task for task in view.find(Task, "service", service.id) if task.desired_state != TaskState.REMOVE]
-    last = len(tasks) <= REMOVAL_BATCH_SIZE
-    leaving = (remove_task(replace(task, spec=task_spec(view, task))) for task in tasks[:REMOVAL_BATCH_SIZE])
-    return [Delete(service) if last else Put(replace(service, pending_delete=True)), *leaving]
+    is_last = len(tasks) <= REMOVAL_BATCH_SIZE
+    removals = (remove_task(replace(task, spec=task_spec(view, task))) for task in tasks[:REMOVAL_BATCH_SIZE])
+    return [Delete(service) if is_last else Put(replace(service, pending_delete=True)), *removals]
 
 
 def _reap_slots(view: View, tasks: Iterable[Task]) -> Iterator[Change]:
@@ -84,9 +84,9 @@ def _reap_slot(view: View, slot: str) -> Iterator[Change]:
         return
     if view.get(Service, tasks[0].service_id) is None:
         yield from (remove_task(task) for task in tasks if task.desired_state != TaskState.REMOVE)
-    leaving = [task for task in tasks if task.desired_state == TaskState.REMOVE]
-    yield from (Delete(task) for task in leaving if is_task_stopped(view, task))
-    yield from map(Delete, _excess_history(view, [task for task in tasks if task not in leaving]))
+    removing = [task for task in tasks if task.desired_state == TaskState.REMOVE]
+    yield from (Delete(task) for task in removing if is_task_stopped(view, task))
+    yield from map(Delete, _excess_history(view, [task for task in tasks if task not in removing]))
 
 
 def _excess_history(view: View, tasks: list[Task]) -> list[Task]:
@@ -101,9 +101,9 @@ def _excess_history(view: View, tasks: list[Task]) -> list[Task]:
     ]
     never_ran = [task for task in dead if task.status.state.order < TaskState.ASSIGNED.order]
     limit = history_limit(view)
-    ended = [task for task in dead if task not in never_ran]
+    exited = [task for task in dead if task not in never_ran]
     surplus = len(tasks) - len(never_ran) - limit if limit >= 0 else 0
-    return [*never_ran, *ended[: max(surplus, 0)]]
+    return [*never_ran, *exited[: max(surplus, 0)]]
 
 
 def _has_no_worker(view: View, task: Task) -> bool:
@@ -120,8 +120,8 @@ def history_limit(view: View) -> int:
 
 def _prune_templates(view: View, service: Service) -> Iterator[Change]:
     if service.past_templates:
-        kept = prune_past_templates(
+        pruned = prune_past_templates(
             service, {task.spec_version.index for task in view.find(Task, "service", service.id)}
         )
-        if kept != service:
-            yield Put(kept)
+        if pruned != service:
+            yield Put(pruned)

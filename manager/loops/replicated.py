@@ -58,31 +58,35 @@ class ReplicatedServiceLoop:
 
     def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         service = view.get(Service, key)
-        wanted = desired_replicas(service.spec.mode) if service and service_mode_name(service) == "replicated" else None
-        wanted = 0 if wanted and service and service.stopped else wanted
-        if service is None or service.pending_delete or wanted is None or self._is_converged(view, service, wanted):
+        desired = (
+            desired_replicas(service.spec.mode) if service and service_mode_name(service) == "replicated" else None
+        )
+        desired = 0 if desired and service and service.stopped else desired
+        if service is None or service.pending_delete or desired is None or self._is_converged(view, service, desired):
             return []
         slots = {tasks[0].slot: tasks for tasks in group_by_slot(view.find(Task, "service", key)).values()}
         filled = {slot: tasks for slot, tasks in slots.items() if any(map(should_run, tasks))}
         done = {slot: tasks for slot, tasks in slots.items() if slot not in filled and is_slot_finished(service, tasks)}
-        if len(filled) + len(done) < wanted:
-            return [*self._scale_up(view, service, slots, {*filled, *done}, wanted)]
+        if len(filled) + len(done) < desired:
+            return [*self._scale_up(view, service, slots, {*filled, *done}, desired)]
         if has_ordered_slots(service):
-            leaving = removable_slots(view, service, slots, sorted({*filled, *done})[wanted:])
+            surplus = removable_slots(view, service, slots, sorted({*filled, *done})[desired:])
         else:
-            leaving = _surplus_slots(service, filled, done, wanted)
-        tasks = (task for slot in leaving for task in slots[slot] if task.desired_state != TaskState.REMOVE)
+            surplus = _surplus_slots(service, filled, done, desired)
+        tasks = (task for slot in surplus for task in slots[slot] if task.desired_state != TaskState.REMOVE)
         return [*map(remove_task, islice(tasks, MAX_TASKS_PER_RECONCILE))]
 
-    def _is_converged(self, view: View, service: Service, wanted: int) -> bool:
-        """Return whether exactly `wanted` slots are filled or finished. Reads only the slots that have no live task."""
+    def _is_converged(self, view: View, service: Service, desired: int) -> bool:
+        """Return whether exactly `desired` slots are filled or finished. Reads only the slots that have no live task."""
         slots = self._slot_index.for_service(service.id)
-        ended = group_by_slot(t for slot in slots.vacant_slots for t in view.find(Task, "slot", f"{service.id}.{slot}"))
-        return slots.filled + sum(is_slot_finished(service, tasks) for tasks in ended.values()) == wanted
+        vacant = group_by_slot(
+            t for slot in slots.vacant_slots for t in view.find(Task, "slot", f"{service.id}.{slot}")
+        )
+        return slots.filled + sum(is_slot_finished(service, tasks) for tasks in vacant.values()) == desired
 
-    def _scale_up(self, view: View, service: Service, slots: Slots, taken: set[int], wanted: int) -> Iterator[Change]:
+    def _scale_up(self, view: View, service: Service, slots: Slots, taken: set[int], desired: int) -> Iterator[Change]:
         free = islice(
-            (number for number in count(1) if number not in taken), min(wanted - len(taken), MAX_TASKS_PER_RECONCILE)
+            (number for number in count(1) if number not in taken), min(desired - len(taken), MAX_TASKS_PER_RECONCILE)
         )
         tasks = (
             new_task(
@@ -102,16 +106,16 @@ def _has_stopping_task(view: View, tasks: Iterable[Task]) -> bool:
     return not all(is_task_stopped(view, task) for task in tasks)
 
 
-def _surplus_slots(service: Service, filled: Slots, done: Slots, wanted: int) -> list[int]:
+def _surplus_slots(service: Service, filled: Slots, done: Slots, desired: int) -> list[int]:
     """Return the slots to scale down: finished ones first, then those not running, then those on the busiest nodes, highest
     number first.
     """
-    finished_first = sorted(done, reverse=True)[: max(len(filled) + len(done) - wanted, 0)]
+    finished_first = sorted(done, reverse=True)[: max(len(filled) + len(done) - desired, 0)]
     ranked = _rank_slots(filled)
     if requires_approval(service):  # keep one slot with the approved version
         approved = next((slot for slot in ranked if _has_approved_version(service, filled[slot])), None)
         ranked.sort(key=lambda slot: slot != approved)
-    return [*finished_first, *ranked[wanted - len(done) + len(finished_first) :]]
+    return [*finished_first, *ranked[desired - len(done) + len(finished_first) :]]
 
 
 def _has_approved_version(service: Service, tasks: list[Task]) -> bool:
@@ -121,12 +125,12 @@ def _has_approved_version(service: Service, tasks: list[Task]) -> bool:
 def _rank_slots(slots: Slots) -> list[int]:
     """Sort slots by priority to keep them: running ones first, then by how many of the service's slots precede them on the same node."""
     on_node: Counter[str] = Counter()
-    worth = {}
+    rank = {}
     for slot in sorted(slots, key=lambda slot: (not _has_running_task(slots[slot]), slot)):
         node = next(task.node_id for task in slots[slot] if should_run(task))
         on_node[node] += 1
-        worth[slot] = (not _has_running_task(slots[slot]), on_node[node], slot)
-    return sorted(slots, key=worth.__getitem__)
+        rank[slot] = (not _has_running_task(slots[slot]), on_node[node], slot)
+    return sorted(slots, key=rank.__getitem__)
 
 
 def _has_running_task(tasks: list[Task]) -> bool:
@@ -149,10 +153,10 @@ class SlotCounts:
     def filled(self) -> int:
         return len(self._tasks) - len(self.vacant_slots)
 
-    def adjust(self, task: Task, step: int) -> None:
+    def adjust(self, task: Task, delta: int) -> None:
         slot = task.slot
-        self._tasks[slot] += step
-        self._live[slot] += step if should_run(task) else 0
+        self._tasks[slot] += delta
+        self._live[slot] += delta if should_run(task) else 0
         self.vacant_slots.discard(slot)
         if not self._tasks[slot]:
             del self._tasks[slot], self._live[slot]
@@ -174,9 +178,9 @@ class SlotIndex:
     def apply_change(self, before: Task | None, after: Task | None) -> None:
         if before is not None and after is not None and should_run(before) is should_run(after):
             return
-        for task, step in ((before, -1), (after, 1)):
+        for task, delta in ((before, -1), (after, 1)):
             if task is not None and task.slot:
-                self._services[task.service_id].adjust(task, step)
+                self._services[task.service_id].adjust(task, delta)
         if after is None and before is not None and not self.for_service(before.service_id).has_tasks:
             self._services.pop(before.service_id, None)
 

@@ -16,10 +16,12 @@ from manager.state.volumes import has_replica, is_node_ready
 from manager.store.base import View
 
 
-def release_if_lost(view: View, home: VolumeHome, silence: Callable[[str], float]) -> tuple[VolumeHome, float]:
+def release_if_lost(
+    view: View, placement: VolumeHome, heartbeat_age: Callable[[str], float]
+) -> tuple[VolumeHome, float]:
     """Return the placement with `released` updated, and the seconds until a release is due (0 if none is pending)."""
-    is_lost = view.get(Node, home.node_id) is not None and not is_node_ready(view, home.node_id)
-    if not is_lost or not home.spec.anew or has_replica(view, home):
-        return replace(home, released=False), 0
-    left = 0 if home.released else home.spec.after / 10**9 - silence(home.node_id)
-    return replace(home, released=left <= 0), max(left, 0)
+    is_lost = view.get(Node, placement.node_id) is not None and not is_node_ready(view, placement.node_id)
+    if not is_lost or not placement.spec.anew or has_replica(view, placement):
+        return replace(placement, released=False), 0
+    remaining = 0 if placement.released else placement.spec.after / 10**9 - heartbeat_age(placement.node_id)
+    return replace(placement, released=remaining <= 0), max(remaining, 0)

@@ -78,10 +78,10 @@ class RestartLoop(TaskCreatingLoop):
         service = view.get(Service, tasks[0].service_id) if tasks else None
         if service is None or service.pending_delete:
             return
-        ended = [task for task in tasks if should_run(task) and _needs_replacement(view, service, task)]
-        yield from map(shut_down_task, ended)
-        alive = [task for task in tasks if should_run(task) and task not in ended]
-        if ended and not alive and (successor := self._create_successor(view, service, ended[-1])):
+        to_replace = [task for task in tasks if should_run(task) and _needs_replacement(view, service, task)]
+        yield from map(shut_down_task, to_replace)
+        alive = [task for task in tasks if should_run(task) and task not in to_replace]
+        if to_replace and not alive and (successor := self._create_successor(view, service, to_replace[-1])):
             yield Put(successor)
         for task in alive:
             if is_held(task):
@@ -90,8 +90,8 @@ class RestartLoop(TaskCreatingLoop):
     def _create_successor(self, view: View, service: Service, task: Task) -> Task | None:
         if task.slot == 0 and not can_keep_tasks(view.get(Node, task.node_id)):
             return None
-        alone = task.status.state in EXITED_STATES
-        if alone and not may_restart(service, task):
+        exited = task.status.state in EXITED_STATES
+        if exited and not may_restart(service, task):
             return None
         node_id = "" if task.slot else task.node_id
         version, run = _successor_version(service, task), _active_run(service, task)
@@ -100,7 +100,7 @@ class RestartLoop(TaskCreatingLoop):
         successor = new_task(
             service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
         )
-        return _inherit_restart_history(service, task, successor) if alone else successor
+        return _inherit_restart_history(service, task, successor) if exited else successor
 
 
 def _successor_version(service: Service, task: Task) -> Version | None:
@@ -128,8 +128,8 @@ def _inherit_restart_history(service: Service, task: Task, successor: Task) -> T
     limited = bool(restart_policy(service).max_attempts)
     restarts = (*counted_restarts(service, task), restart_timestamp(service, task)) if limited else ()
     unprepared = is_held(task) or task.status.state == TaskState.REJECTED
-    wish = TaskState.PENDING if unprepared else successor.desired_state
-    return replace(successor, restarts=restarts, tries=next_restart_count(service, task), desired_state=wish)
+    desired = TaskState.PENDING if unprepared else successor.desired_state
+    return replace(successor, restarts=restarts, tries=next_restart_count(service, task), desired_state=desired)
 
 
 def _is_new_unheld_task(change: ObjectChange) -> bool:
@@ -154,10 +154,10 @@ def _start_when_due(view: View, service: Service, tasks: list[Task], task: Task)
     """Start a held task once its predecessors have stopped and the delay since its creation has expired."""
     if awaits_dependencies(service) and task.spec_version == service.spec_version:
         return
-    leaving = [other for other in tasks if not should_run(other) and other.created_at <= task.created_at]
-    if not all(is_task_stopped(view, other) for other in leaving):
+    predecessors = [other for other in tasks if not should_run(other) and other.created_at <= task.created_at]
+    if not all(is_task_stopped(view, other) for other in predecessors):
         return
-    if not task.tries and leaving and _exited_unprompted(leaving[-1], task):
+    if not task.tries and predecessors and _exited_unprompted(predecessors[-1], task):
         task = replace(task, tries=1)  # created by an older release that did not count restarts
     if at := restart_due_at(service, task, view.now):
         yield Requeue(f"slot:{slot_key(task)}", at)

@@ -22,14 +22,14 @@ def is_held(task: Task) -> bool:
     return task.desired_state.order <= TaskState.READY.order
 
 
-def pending_deadline(since: datetime, pause: timedelta, now: datetime) -> datetime | None:
+def pending_deadline(since: datetime, delay: timedelta, now: datetime) -> datetime | None:
     """Return when a delay that started at `since` expires, or None if it has expired.
 
     A delay that started in the future counts as expired: a manager's or node's clock was wrong, and work must not stall because
     of that.
     """
-    end = since + pause
-    return end if now < end and since <= now + MAX_CLOCK_SKEW else None
+    deadline = since + delay
+    return deadline if now < deadline and since <= now + MAX_CLOCK_SKEW else None
 
 
 def restart_due_at(service: Service, task: Task, now: datetime) -> datetime | None:
@@ -47,5 +47,5 @@ def delay_before_restart(service: Service, tries: int) -> timedelta:
 
 def next_restart_count(service: Service, task: Task) -> int:
     """Return `tries` for the successor of a task that exited without being stopped."""
-    got_up = task.status.state is TaskState.COMPLETE or task_uptime(service, task) >= STABLE_UPTIME
-    return 1 if got_up else task.tries + 1
+    was_stable = task.status.state is TaskState.COMPLETE or task_uptime(service, task) >= STABLE_UPTIME
+    return 1 if was_stable else task.tries + 1

@@ -35,8 +35,8 @@ class RoleChangeLoop:
             return []
         if not node.manages:
             return [Put(replace(node, manages=True))]
-        regranted = [Put(removal.rotate_grant_salt(cluster)) for cluster in view.all(Cluster)]
-        return [Put(replace(node, manages=False, demoted_at=view.now)), *regranted]
+        rotations = [Put(removal.rotate_grant_salt(cluster)) for cluster in view.all(Cluster)]
+        return [Put(replace(node, manages=False, demoted_at=view.now)), *rotations]
 
 
 def _role_changed(node: Node) -> bool:

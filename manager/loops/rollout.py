@@ -102,12 +102,12 @@ class Rollout:
     @cached_property
     def outdated_slots(self) -> list[SlotProgress]:
         """The slots that are eligible for a new task, starting with those whose old task is not running."""
-        found = [slot for slot in self.slots if slot.old and not slot.new]
-        found.sort(key=lambda slot: (any(map(_is_running, slot.old)), slot.number))
-        return found if self._canary_state is None else self._select_canary_slots(found)
+        slots = [slot for slot in self.slots if slot.old and not slot.new]
+        slots.sort(key=lambda slot: (any(map(_is_running, slot.old)), slot.number))
+        return slots if self._canary_state is None else self._select_canary_slots(slots)
 
-    def _select_canary_slots(self, waiting: list[SlotProgress]) -> list[SlotProgress]:
-        """Select the canary slots from `waiting`.
+    def _select_canary_slots(self, outdated: list[SlotProgress]) -> list[SlotProgress]:
+        """Select the canary slots from `outdated`.
 
         Slots of an earlier canary are always included, because their version was never approved.
         """
@@ -115,8 +115,8 @@ class Rollout:
         if requires_approval(self._service):
             size = min(size, len(self.slots) - 1)  # one slot keeps the approved version
         free = max(size - len(self.canary_slots), 0)
-        others = (slot for slot in waiting if not self._is_canary_slot(slot) and self._node_allows_new_version(slot))
-        return [*filter(self._is_canary_slot, waiting), *islice(others, free)]
+        others = (slot for slot in outdated if not self._is_canary_slot(slot) and self._node_allows_new_version(slot))
+        return [*filter(self._is_canary_slot, outdated), *islice(others, free)]
 
     def _node_allows_new_version(self, slot: SlotProgress) -> bool:
         """Return whether the slot's node satisfies the new version's constraints. Always true for replicated services."""
@@ -149,10 +149,10 @@ class Rollout:
     def failure_summary(self) -> str:
         """A suffix for the status message that lists unschedulable and failed tasks."""
         text = ""
-        if homeless := self.unschedulable_slots:
-            text += f"; tasks that no node takes: {len(homeless)}: {homeless[0].new[-1].status.err}"
-        if broken := self.failing_slots:
-            text += f"; tasks that failed: {len(broken)}: {broken[0].failures[-1].status.err}"
+        if unschedulable := self.unschedulable_slots:
+            text += f"; tasks that no node takes: {len(unschedulable)}: {unschedulable[0].new[-1].status.err}"
+        if failing := self.failing_slots:
+            text += f"; tasks that failed: {len(failing)}: {failing[0].failures[-1].status.err}"
         return text
 
     @property
@@ -170,10 +170,10 @@ class Rollout:
 
     def _scheduling_deadline(self, slot: SlotProgress) -> datetime | None:
         """Return when the slot will be considered unschedulable, or None if it already is or is not waiting for a node."""
-        patience = (
+        timeout = (
             max(UNSCHEDULABLE_TIMEOUT, timedelta_from_ns(self.config.monitor)) if slot.old else UNSCHEDULABLE_TIMEOUT
         )
-        return pending_deadline(slot.homeless_since, patience, self._view.now) if slot.homeless_since else None
+        return pending_deadline(slot.homeless_since, timeout, self._view.now) if slot.homeless_since else None
 
     @property
     def newly_healthy_tasks(self) -> list[Task]:
@@ -185,8 +185,8 @@ class Rollout:
     def regressed_tasks(self) -> list[Task]:
         """The canary tasks whose `settled_at` must be reset, because they became unhealthy or a manager's clock was ahead."""
         future = self._view.now + MAX_CLOCK_SKEW
-        known = ((task, task.settled_at) for slot in self.canary_slots for task in slot.new if _is_running(task))
-        return [task for task, at in known if at and (at > future or not self._is_serving(task))]
+        settled = ((task, task.settled_at) for slot in self.canary_slots for task in slot.new if _is_running(task))
+        return [task for task, at in settled if at and (at > future or not self._is_serving(task))]
 
     @property
     def replaced_slots(self) -> list[SlotProgress]:
@@ -200,13 +200,13 @@ class Rollout:
     @property
     def superseded_tasks(self) -> list[Task]:
         """The tasks left by an interrupted update in non-canary slots in which the stable version is also serving."""
-        others = (
+        old_sets = (
             slot.old
             for slot in self.slots
             if self._canary_state and len(slot.old) > 1 and not self._is_canary_slot(slot)
         )
-        kept = ((next(filter(self._serves_stable_version, old), None), old) for old in others)
-        return [task for one, old in kept if one for task in old if task is not one]
+        pairs = ((next(filter(self._serves_stable_version, old), None), old) for old in old_sets)
+        return [task for stable, old in pairs if stable for task in old if task is not stable]
 
     def _serves_stable_version(self, task: Task) -> bool:
         return task.spec_version == stable_version(self._service) and self._is_serving(task)
@@ -226,9 +226,9 @@ class Rollout:
     @property
     def canary_healthy_since(self) -> datetime | None:
         """Since when all canary tasks have been running or complete, or None if any is not."""
-        moments = [self._slot_healthy_since(slot) for slot in self.canary_slots]
-        known = [*filter(None, moments)]
-        return max(known) if known and len(known) == len(moments) else None
+        times = [self._slot_healthy_since(slot) for slot in self.canary_slots]
+        healthy = [*filter(None, times)]
+        return max(healthy) if healthy and len(healthy) == len(times) else None
 
     def _slot_healthy_since(self, slot: SlotProgress) -> datetime | None:
         done = (task.status.timestamp for task in slot.recent[-1:] if self._is_done(task))
@@ -256,10 +256,10 @@ class Rollout:
         old = [task for task in alive if self._is_old(task)]
         since = min(self._started_at, self._canary_state.since) if self._canary_state else self._started_at
         recent = [t for t in tasks if t.created_at >= since and t.spec_version == self._service.spec_version]
-        judged = (
+        counted = (
             task for task in recent if task.created_at >= self._started_at and not self._was_evicted(task, recent)
         )
-        failures = [task for task in judged if self._has_task_failed(task)]
+        failures = [task for task in counted if self._has_task_failed(task)]
         new = [task for task in alive if task not in old]
         return SlotProgress(tasks[0].slot, old, new, recent, failures, self._unschedulable_since(new))
 
@@ -282,14 +282,14 @@ class Rollout:
 
     def _has_task_failed(self, task: Task) -> bool:
         """Return whether the task exited or became unhealthy before it settled, within the monitor period, or during the canary phase."""
-        sick = _is_unhealthy(task) and not self._is_serving(task)
-        if not sick and (task.status.state not in EXITED_STATES or self._is_done(task)):
+        unhealthy = _is_unhealthy(task) and not self._is_serving(task)
+        if not unhealthy and (task.status.state not in EXITED_STATES or self._is_done(task)):
             return False
-        watched = timedelta_from_ns(self.config.monitor)
+        monitor = timedelta_from_ns(self.config.monitor)
         return (
             self._canary_state is not None
             or task.settled_at is None
-            or task.status.timestamp - task.settled_at <= watched
+            or task.status.timestamp - task.settled_at <= monitor
         )
 
     def _is_serving(self, task: Task) -> bool:
@@ -297,8 +297,8 @@ class Rollout:
 
         An unhealthy task qualifies if there is no canary, and either no `update_config` or a failure action of "continue".
         """
-        gate = self._service.spec.update_config
-        tolerant = self._canary_state is None and (gate is None or self.config.failure_action == "continue")
+        explicit = self._service.spec.update_config
+        tolerant = self._canary_state is None and (explicit is None or self.config.failure_action == "continue")
         return _is_running(task) and (task.status.healthy or (tolerant and _is_unhealthy(task)))
 
     def _is_done(self, task: Task) -> bool:
@@ -316,10 +316,10 @@ class Rollout:
 
 def _last_stop_time(view: View, tasks: Sequence[Task]) -> datetime | None:
     """Return when the service's last task stopped, or None while one is still stopping and may free resources."""
-    ended = [task for task in tasks if not should_run(task)]
-    if not all(is_task_stopped(view, task) for task in ended):
+    retired = [task for task in tasks if not should_run(task)]
+    if not all(is_task_stopped(view, task) for task in retired):
         return None
-    return max((task.status.timestamp for task in ended), default=EPOCH)
+    return max((task.status.timestamp for task in retired), default=EPOCH)
 
 
 def _is_running(task: Task) -> bool:

@@ -37,8 +37,8 @@ class RootRotationLoop:
             if any(must_renew(cluster, node) for node in nodes):
                 return []
             return [Put(finish_rotation(cluster))]
-        led = bool(rotation.root.cross_signed)
-        if all(trusts_all_roots(cluster, node) for node in nodes if not (led and node.status.state == "down")):
+        bridged = bool(rotation.root.cross_signed)
+        if all(trusts_all_roots(cluster, node) for node in nodes if not (bridged and node.status.state == "down")):
             return [Put(switch_issuer(cluster))]
         return []
 

@@ -91,17 +91,18 @@ class Scheduler:
         self._usage.discard_assumed()
         result: list[Change | Requeue] = []
         loads, ready = self._node_loads(view) if self._pending else ([], [])
-        homes: dict[str, str] = {}  # volume name → primary node chosen in this pass
-        # if not, node reports locate the data
-        noted = cache(lambda: not find_outdated_manager(view, VOLUME_PLACEMENTS))
+        primaries: dict[str, str] = {}  # volume name → primary node chosen in this pass
+        # Whether all managers support volume placements. If not, node reports locate the data.
+        can_record = cache(lambda: not find_outdated_manager(view, VOLUME_PLACEMENTS))
         for tasks in _split_by_slot_volumes(view, self._pending.groups(view)):
             ready.sort(key=attrgetter("tasks"))  # nearly sorted: only the previous group changed it
-            for found in islice(
-                _schedule_group(view, loads, ready, tasks, self._failures, homes, noted), BATCH_SIZE - len(result)
+            for outcome in islice(
+                _schedule_group(view, loads, ready, tasks, self._failures, primaries, can_record),
+                BATCH_SIZE - len(result),
             ):
-                if isinstance(found, Task) and found.status.state is TaskState.ASSIGNED:
-                    self._usage.assume(found)
-                result.append(found if isinstance(found, Requeue) else Put(found))
+                if isinstance(outcome, Task) and outcome.status.state is TaskState.ASSIGNED:
+                    self._usage.assume(outcome)
+                result.append(outcome if isinstance(outcome, Requeue) else Put(outcome))
             if len(result) == BATCH_SIZE:
                 return [*result, Requeue("pending", view.now)]
         return result
@@ -124,8 +125,8 @@ def _split_by_slot_volumes(view: View, groups: Iterable[Iterator[Task]]) -> Iter
         if first is None:
             continue
         spec = task_spec(view, first)
-        whole = chain((first,), tasks)
-        yield from map(iter, zip(whole)) if spec is not None and has_per_slot_volumes(spec) else (whole,)
+        group = chain((first,), tasks)
+        yield from map(iter, zip(group)) if spec is not None and has_per_slot_volumes(spec) else (group,)
 
 
 def _schedule_group(
@@ -134,8 +135,8 @@ def _schedule_group(
     ready: list[NodeLoad],
     tasks: Iterator[Task],
     failures: RecentFailures,
-    homes: dict[str, str],
-    noted: Callable[[], bool],
+    primaries: dict[str, str],
+    can_record: Callable[[], bool],
 ) -> Iterator[Task | VolumeHome | Requeue]:
     """Schedule a group of identical tasks, and yield each one that gets a node or a new error.
 
@@ -147,60 +148,60 @@ def _schedule_group(
     if first is None or spec is None:
         return
     if first.node_id:
-        loads, ready = ([load for load in some if load.node.id == first.node_id] for some in (loads, ready))
-    data = _volume_locality_filter(view, first, spec, homes)
-    wanted = task_reservation(spec)
-    verdicts = FilterPipeline(
-        (*task_filters(first, spec), *([data] if data.volume_nodes else ())), filterfalse(is_schedulable, loads)
+        loads, ready = ([load for load in subset if load.node.id == first.node_id] for subset in (loads, ready))
+    locality = _volume_locality_filter(view, first, spec, primaries)
+    reservation = task_reservation(spec)
+    pipeline = FilterPipeline(
+        (*task_filters(first, spec), *([locality] if locality.volume_nodes else ())), filterfalse(is_schedulable, loads)
     )
-    later = False
-    troubled = failures.faulty_nodes(first.service_id, view.now)
-    nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), troubled)
-    free = bool(local_volume_names(first, spec)) and not first.node_id and not data.volume_nodes
+    requeue = False
+    faulty = failures.faulty_nodes(first.service_id, view.now)
+    nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), faulty)
+    unpinned = bool(local_volume_names(first, spec)) and not first.node_id and not locality.volume_nodes
     for task in chain((first,), tasks):
-        near = _node_with_data(view, task, spec, ready, troubled) if free else None
-        load = near or nodes.best_node(verdicts.fits)
+        preferred = _node_with_data(view, task, spec, ready, faulty) if unpinned else None
+        load = preferred or nodes.best_node(pipeline.fits)
         if load is not None:
-            assigned = _assign_task(view, task, load, wanted)
-            load.add_task(assigned, wanted)
-            if near is None:
+            assigned = _assign_task(view, task, load, reservation)
+            load.add_task(assigned, reservation)
+            if preferred is None:
                 nodes.record_placement()
             else:
-                nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), troubled)
+                nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), faulty)
             yield assigned
-            for name in data.volume_nodes.keys() - homes.keys():
-                homes[name] = load.node.id
-                if (home := assign_primary(view, name, load.node.id)) and noted():
-                    yield home
-            data.pin_to_node(load.node.id)
+            for name in locality.volume_nodes.keys() - primaries.keys():
+                primaries[name] = load.node.id
+                if (placement := assign_primary(view, name, load.node.id)) and can_record():
+                    yield placement
+            locality.pin_to_node(load.node.id)
         elif (
-            _differs_only_in_amounts(task.status.err, verdicts.reason)
+            _differs_only_in_amounts(task.status.err, pipeline.reason)
             and view.now < task.status.timestamp + ERROR_REFRESH_INTERVAL
         ):
-            later = True
-        elif task.status.err != verdicts.reason:
-            yield replace(task, status=replace(task.status, timestamp=view.now, err=verdicts.reason))
-    if later:
+            requeue = True
+        elif task.status.err != pipeline.reason:
+            yield replace(task, status=replace(task.status, timestamp=view.now, err=pipeline.reason))
+    if requeue:
         yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
 
 
 def _node_with_data(
-    view: View, task: Task, spec: TaskSpec, ready: list[NodeLoad], troubled: frozenset[str]
+    view: View, task: Task, spec: TaskSpec, ready: list[NodeLoad], faulty: frozenset[str]
 ) -> NodeLoad | None:
     """Return the preferred node for a task that can start without its data.
 
     That is the node that last held its slot's volume, or else one that has the volume and no other task of the service.
     """
-    name, place = previous_volume_location(view, task, spec)
-    there = (
-        {place}
+    name, last_node = previous_volume_location(view, task, spec)
+    holders = (
+        {last_node}
         if name
         else {node.id for volume in local_volume_names(task, spec) for node in view.find(Node, "volume", volume)}
     )
-    for load in ready if there else ():
+    for load in ready if holders else ():
         is_free = bool(name) or not load.services[task.service_id]
         if (
-            load.node.id in there - troubled
+            load.node.id in holders - faulty
             and is_free
             and all(filter.check(load) for filter in task_filters(task, spec))
         ):
@@ -208,26 +209,28 @@ def _node_with_data(
     return None
 
 
-def _volume_locality_filter(view: View, task: Task, spec: TaskSpec, homes: Mapping[str, str]) -> VolumeLocalityFilter:
+def _volume_locality_filter(
+    view: View, task: Task, spec: TaskSpec, primaries: Mapping[str, str]
+) -> VolumeLocalityFilter:
     service = view.get(Service, task.service_id)
     names = pinned_volume_names(view, service, task, spec) if service else ()
-    known = {
-        name: frozenset((homes[name],)) if name in homes else nodes_with_volume(view, name, task.service_id)
+    locations = {
+        name: frozenset((primaries[name],)) if name in primaries else nodes_with_volume(view, name, task.service_id)
         for name in names
     }
-    return VolumeLocalityFilter(known, partial(explain_volume_pinning, view))
+    return VolumeLocalityFilter(locations, partial(explain_volume_pinning, view))
 
 
-def _differs_only_in_amounts(one: str, other: str) -> bool:
-    return one != other and _FREE_AMOUNT_PATTERN.sub("", one) == _FREE_AMOUNT_PATTERN.sub("", other)
+def _differs_only_in_amounts(old: str, new: str) -> bool:
+    return old != new and _FREE_AMOUNT_PATTERN.sub("", old) == _FREE_AMOUNT_PATTERN.sub("", new)
 
 
-def _assign_task(view: View, task: Task, load: NodeLoad, wanted: Reservation) -> Task:
+def _assign_task(view: View, task: Task, load: NodeLoad, reservation: Reservation) -> Task:
     message = (
         "scheduler confirmed task can run on preassigned node" if task.node_id else "scheduler assigned task to node"
     )
     status = replace(task.status, timestamp=view.now, state=TaskState.ASSIGNED, message=message, err="")
-    generic = tuple(claim_generic_resources(load, wanted.generic_resources) or ())
+    generic = tuple(claim_generic_resources(load, reservation.generic_resources) or ())
     return replace(task, node_id=load.node.id, status=status, assigned_generic_resources=generic)
 
 

@@ -55,21 +55,21 @@ class CronLoop:
         service = view.get(Service, key)
         if service is None or service.pending_delete or service.job_status is None or not has_run_history(service):
             return []
-        after = _record_run_results(view, service)
+        updated = _record_run_results(view, service)
         if service.spec.schedule:
-            after = _start_due_run(after, service.spec.schedule, view.now)
-        status = after.job_status or service.job_status
-        after = replace(after, job_status=replace(status, runs=prune_runs(status.runs, history_limit(view))))
-        changes: list[Change | Requeue] = [Put(after)] if after != service else []
+            updated = _start_due_run(updated, service.spec.schedule, view.now)
+        status = updated.job_status or service.job_status
+        updated = replace(updated, job_status=replace(status, runs=prune_runs(status.runs, history_limit(view))))
+        changes: list[Change | Requeue] = [Put(updated)] if updated != service else []
         return [*changes, Requeue(key, status.next_run)] if status.next_run else changes
 
 
 def _record_run_results(view: View, service: Service) -> Service:
     """Return the service with the results of finished runs recorded. A run ended by stopping a scheduled service is not resumed."""
-    known = [evaluate_run(view, service, run) if run.state == RUNNING else run for run in list_runs(service)]
+    runs = [evaluate_run(view, service, run) if run.state == RUNNING else run for run in list_runs(service)]
     if service.stopped and service.spec.schedule:
-        known = stop_active_runs(known, view.now, "the service was stopped")
-    return _with_job_status(service, runs=known)
+        runs = stop_active_runs(runs, view.now, "the service was stopped")
+    return _with_job_status(service, runs=runs)
 
 
 def _start_due_run(service: Service, schedule: Schedule, now: datetime) -> Service:
@@ -77,16 +77,16 @@ def _start_due_run(service: Service, schedule: Schedule, now: datetime) -> Servi
     if status is None or status.next_run is None:
         return service
     if status.next_run > now:
-        far = next_scheduled_time(schedule, now + MAX_CLOCK_STEP_BACK)
-        wrong = far is not None and status.next_run > far  # computed while the clock was far ahead
-        return _with_job_status(service, next_run=next_scheduled_time(schedule, now)) if wrong else service
+        latest = next_scheduled_time(schedule, now + MAX_CLOCK_STEP_BACK)
+        invalid = latest is not None and status.next_run > latest  # computed while the clock was far ahead
+        return _with_job_status(service, next_run=next_scheduled_time(schedule, now)) if invalid else service
     due = last_scheduled_time(schedule, status.next_run, now)
     service = _with_job_status(service, next_run=next_scheduled_time(schedule, now))
     if service.stopped:
         return service
     late = schedule.start_deadline and now - due > timedelta_from_ns(schedule.start_deadline)
-    if why := "no manager was there in time" if late else run_blocked_reason(service):
-        return _with_job_status(service, runs=record_skipped_run(list_runs(service), due, why))
+    if reason := "no manager was there in time" if late else run_blocked_reason(service):
+        return _with_job_status(service, runs=record_skipped_run(list_runs(service), due, reason))
     return start_run(service, now, due)
 
 

@@ -53,8 +53,9 @@ class StackGarbageCollector:
         if stack:
             if view.find(Service, "stack", stack):
                 return []
-            found = view.find(Stack, "name", stack.lower())
-            return [Delete(known) for known in found if known.revisions]  # no revisions: awaiting its first GitOps sync
+            records = view.find(Stack, "name", stack.lower())
+            # no revisions: awaiting its first GitOps sync
+            return [Delete(record) for record in records if record.revisions]
         networks = [n for n in view.find(Network, "pending_delete", "true") if is_network_unused(view, n)]
         secrets = [s for s in view.find(Secret, "pending_delete", "true") if not is_file_needed(view, "secret", s.id)]
         configs = [c for c in view.find(Config, "pending_delete", "true") if not is_file_needed(view, "config", c.id)]
@@ -68,8 +69,8 @@ def _relevant_node_fields(node: Node) -> object:
 
 
 def _is_removal_finished(view: View, volume: Volume) -> bool:
-    gone = all(volume.id in node.description.removed_volumes for node in view.all(Node))
+    removed = all(volume.id in node.description.removed_volumes for node in view.all(Node))
     stack = volume.spec.labels.get(STACK_LABEL, "")
     if volume.spec.name == anonymous_volume_pattern(stack):
-        return gone or any(not service.pending_delete for service in view.find(Service, "stack", stack))
-    return gone or any(volume.spec.name in mounted_volume_names(view, service) for service in view.all(Service))
+        return removed or any(not service.pending_delete for service in view.find(Service, "stack", stack))
+    return removed or any(volume.spec.name in mounted_volume_names(view, service) for service in view.all(Service))

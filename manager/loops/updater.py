@@ -102,10 +102,10 @@ class Updater(TaskCreatingLoop):
     def _start_next_batch(self, view: View, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
         delay = timedelta_from_ns(rollout.config.delay)
         done = (slot.done_at for slot in rollout.slots if slot.done_at)
-        resting = [end for at in done if (end := pending_deadline(at, delay, view.now))]
-        ready, waiting = _slots_due_for_update(view, rollout, restart_delay(service))
+        cooldowns = [end for at in done if (end := pending_deadline(at, delay, view.now))]
+        ready, retries = _slots_due_for_update(view, rollout, restart_delay(service))
         free = (
-            rollout.config.parallelism - len(rollout.in_progress_slots) - len(resting)
+            rollout.config.parallelism - len(rollout.in_progress_slots) - len(cooldowns)
             if rollout.config.parallelism
             else len(ready)
         )
@@ -114,19 +114,19 @@ class Updater(TaskCreatingLoop):
         start_first = rollout.config.order == "start-first" and not single_writer_volume(view, service)
         for slot in (*idle, *serving[: max(free, 0)])[:MAX_TASKS_PER_RECONCILE]:
             yield from self._replace_slot(view, service, slot, start_first=start_first)
-        doubtful = rollout.next_scheduling_deadline
-        moments = [*waiting, *(resting if len(serving) > free else ()), *([doubtful] if doubtful else ())]
-        if moments:
-            yield Requeue(service.id, min(moments))
+        deadline = rollout.next_scheduling_deadline
+        wakeups = [*retries, *(cooldowns if len(serving) > free else ()), *([deadline] if deadline else ())]
+        if wakeups:
+            yield Requeue(service.id, min(wakeups))
 
     def _replace_slot(self, view: View, service: Service, slot: SlotProgress, *, start_first: bool) -> Iterator[Change]:
         start_first = start_first and slot.failure_count < MAX_START_FIRST_ATTEMPTS
-        kept = (
+        serving = (
             slot.serving_task
             if start_first and slot.is_assigned and not is_on_lost_node(view, slot.serving_task)
             else None
         )
-        yield from (shut_down_task(task) for task in slot.old if task is not kept)
+        yield from (shut_down_task(task) for task in slot.old if task is not serving)
         node_id = "" if slot.number else slot.old[0].node_id
         if node_id and is_on_lost_node(view, slot.old[0]):
             return  # the node gets a new task when it returns
@@ -134,11 +134,11 @@ class Updater(TaskCreatingLoop):
         yield Put(replace(task, tries=slot.failure_count))
 
 
-def _slots_due_for_update(view: View, rollout: Rollout, pause: timedelta) -> tuple[list[SlotProgress], list[datetime]]:
+def _slots_due_for_update(view: View, rollout: Rollout, delay: timedelta) -> tuple[list[SlotProgress], list[datetime]]:
     """Return the outdated slots to update now, and the retry times of those whose last attempt failed."""
     failed = {slot.number: slot.done_at for slot in rollout.outdated_slots if slot.has_failed and slot.done_at}
-    again = {number: end for number, at in failed.items() if (end := pending_deadline(at, pause, view.now))}
-    return [slot for slot in rollout.outdated_slots if slot.number not in again], [*again.values()]
+    retry_at = {number: end for number, at in failed.items() if (end := pending_deadline(at, delay, view.now))}
+    return [slot for slot in rollout.outdated_slots if slot.number not in retry_at], [*retry_at.values()]
 
 
 def _affects_rollout(change: ObjectChange) -> bool:
@@ -162,10 +162,10 @@ def _is_rolling_back(service: Service) -> bool:
 
 
 def _effective_update_config(service: Service) -> UpdateConfig:
-    given = (
+    config = (
         service.spec.rollback_config if _is_rolling_back(service) else service.spec.update_config
     ) or UpdateConfig()
-    return given if given.monitor else replace(given, monitor=UpdateConfig().monitor)
+    return config if config.monitor else replace(config, monitor=UpdateConfig().monitor)
 
 
 def _start_update(view: View, service: Service) -> Put:
@@ -174,8 +174,8 @@ def _start_update(view: View, service: Service) -> Put:
 
 
 def _complete_or_wait(view: View, service: Service, rollout: Rollout) -> Change | Requeue:
-    if watched := rollout.monitor_deadline:
-        return Requeue(service.id, watched)
+    if deadline := rollout.monitor_deadline:
+        return Requeue(service.id, deadline)
     assert service.update_status is not None
     if _is_rolling_back(service):
         state, message = "rollback_completed", f"rollback completed: {service.update_status.message}"
@@ -190,26 +190,26 @@ def _complete_or_wait(view: View, service: Service, rollout: Rollout) -> Change 
 def _apply_failure_action(view: View, service: Service, config: UpdateConfig, task: Task) -> Change | None:
     """Return the change that pauses or rolls back the update, or None if the failure action is "continue"."""
     error = task.status.err or task.status.message
-    back = _is_rolling_back(service)
+    rolling_back = _is_rolling_back(service)
     if config.failure_action == "continue":
         return None
     assert service.update_status is not None
-    if config.failure_action == "rollback" and not back and (spec := rollback_target(service)) is not None:
+    if config.failure_action == "rollback" and not rolling_back and (spec := rollback_target(service)) is not None:
         status = UpdateStatus(
             state="rollback_started",
             started_at=view.now,
             message=format_update_failure("update rolled back", task.id, error),
         )
-        back_to = replace(apply_service_spec(service, spec), account=service.previous_account)
+        reverted = replace(apply_service_spec(service, spec), account=service.previous_account)
         return Put(
             replace(
-                back_to,
-                cleared=current_generation(back_to),
+                reverted,
+                cleared=current_generation(reverted),
                 previous_spec=None,
                 previous_account=b"",
                 update_status=status,
             )
         )
-    state, what = ("rollback_paused", "rollback paused") if back else ("paused", "update paused")
-    status = replace(service.update_status, state=state, message=format_update_failure(what, task.id, error))
+    state, summary = ("rollback_paused", "rollback paused") if rolling_back else ("paused", "update paused")
+    status = replace(service.update_status, state=state, message=format_update_failure(summary, task.id, error))
     return Put(replace(clear_approval_request(service), update_status=status))

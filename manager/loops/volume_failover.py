@@ -50,7 +50,7 @@ REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on r
 class VolumePlacementLoop:
     """Keys are "home:<placement id>", "service:<id>", "node:<id>", and "volume:<name>" for a volume removal request.
 
-    `silence` returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
+    The callback returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
     changed, so they cannot be used for this.
     """
 
@@ -79,88 +79,101 @@ class VolumePlacementLoop:
                     if after is None or _relevant_placement_fields(before) == _relevant_placement_fields(after)
                     else (f"home:{id}",)
                 )
-            case Volume() as wish:
-                return (f"volume:{wish.spec.name}",)
+            case Volume() as volume:
+                return (f"volume:{volume.spec.name}",)
         return ()
 
     def start(self, view: View) -> Iterable[str]:
         services = (f"service:{service.id}" for service in view.all(Service))
-        return (*services, *(f"home:{home.id}" for home in view.all(VolumeHome)))
+        return (*services, *(f"home:{placement.id}" for placement in view.all(VolumeHome)))
 
     def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
-        found: dict[tuple[type, str], Change | Requeue] = {}
+        results: dict[tuple[type, str], Change | Requeue] = {}
         if self._view_key != (view.revision, view.now):
             self._view_key, self._converged = (view.revision, view.now), set()
         done: set[str] = set()
         for change in self._reconcile_key(view, kind, id, done):  # a task may use several volumes
-            found.setdefault(
+            results.setdefault(
                 (Requeue, change.key) if isinstance(change, Requeue) else (type(change.object), change.object.id),
                 change,
             )
-        if all(isinstance(change, Requeue) for change in found.values()):
+        if all(isinstance(change, Requeue) for change in results.values()):
             self._converged |= done
-        return [*found.values()]
+        return [*results.values()]
 
     def _reconcile_key(self, view: View, kind: str, id: str, done: set[str]) -> Iterator[Change | Requeue]:
         """Yield the changes for a key, and add the IDs of the reconciled volumes to `done`."""
         if kind == "service":
             yield from _backfill_placements(view, id)
-        for home in _placements_for_key(view, kind, id):
-            if home.id not in done and home.id not in self._converged:
-                homes = colocated_volumes(view, home)
-                done |= {one.id for one in homes}
-                to = volume_moves.choose_move_target(view, homes)
-                targets = {one.moving for one in homes if one.moving}
-                blockers = {target: volume_moves.find_blockers(view, homes, target) for target in targets}
-                replicas = Counter(node_id for one in homes for node_id in one.copies)
-                for one in homes:
-                    preferred = replicas - Counter(one.copies)
-                    yield from self._reconcile_volume(view, one, blockers.get(one.moving, ()), to, preferred)
+        for placement in _placements_for_key(view, kind, id):
+            if placement.id not in done and placement.id not in self._converged:
+                group = colocated_volumes(view, placement)
+                done |= {member.id for member in group}
+                target_id = volume_moves.choose_move_target(view, group)
+                targets = {member.moving for member in group if member.moving}
+                blockers = {target: volume_moves.find_blockers(view, group, target) for target in targets}
+                replicas = Counter(node_id for member in group for node_id in member.copies)
+                for member in group:
+                    preferred = replicas - Counter(member.copies)
+                    yield from self._reconcile_volume(
+                        view, member, blockers.get(member.moving, ()), target_id, preferred
+                    )
 
     def _reconcile_volume(
-        self, view: View, home: VolumeHome, blockers: Sequence[VolumeHome], to: str, preferred: Container[str]
+        self,
+        view: View,
+        placement: VolumeHome,
+        blockers: Sequence[VolumeHome],
+        target_id: str,
+        preferred: Container[str],
     ) -> Iterator[Change | Requeue]:
-        """Reconcile one volume. `blockers` and `to` are passed to `advance_move`, and `preferred` to `select_replica_nodes`."""
-        if leaving := _removal_step(view, home):
-            yield leaving
+        """Reconcile one volume. `blockers` and `target_id` are passed to `advance_move`, and `preferred` to `select_replica_nodes`."""
+        if removal := _removal_step(view, placement):
+            yield removal
             return
-        if home.leaving:
+        if placement.leaving:
             return
-        states = {id: state for id, state in home.states.items() if view.get(Node, id)}
-        after = replace(home, spec=desired_placement_spec(view, home.spec.name) or home.spec, states=states)
-        next_id, silence = self._failover_target(view, after)
-        after = _fail_over(after, next_id) if next_id else volume_moves.advance_move(view, after, blockers, to)
-        after, left = release_if_lost(
-            view, replace(after, copies=select_replica_nodes(view, after, preferred)), self._heartbeat_age
+        states = {id: state for id, state in placement.states.items() if view.get(Node, id)}
+        updated = replace(
+            placement, spec=desired_placement_spec(view, placement.spec.name) or placement.spec, states=states
         )
-        silence = silence or (left + REQUEUE_MARGIN if left else 0)
-        if after != home:
-            yield Put(after)
-        if next_id and (node := view.get(Node, home.node_id)):
+        successor, delay = self._failover_target(view, updated)
+        updated = (
+            _fail_over(updated, successor)
+            if successor
+            else volume_moves.advance_move(view, updated, blockers, target_id)
+        )
+        updated, remaining = release_if_lost(
+            view, replace(updated, copies=select_replica_nodes(view, updated, preferred)), self._heartbeat_age
+        )
+        delay = delay or (remaining + REQUEUE_MARGIN if remaining else 0)
+        if updated != placement:
+            yield Put(updated)
+        if successor and (node := view.get(Node, placement.node_id)):
             yield Put(node)  # version check: the commit fails if the node has come back
-        yield from map(shut_down_task, _tasks_to_stop(view, after))
-        moments = (
-            volume_moves.next_move_check(view, after),
-            next_replica_check(view, after),
-            view.now + timedelta(seconds=silence) if silence else None,
+        yield from map(shut_down_task, _tasks_to_stop(view, updated))
+        checks = (
+            volume_moves.next_move_check(view, updated),
+            next_replica_check(view, updated),
+            view.now + timedelta(seconds=delay) if delay else None,
         )
-        if later := [moment for moment in moments if moment and moment > view.now]:
-            yield Requeue(f"home:{home.id}", min(later))
+        if future := [at for at in checks if at and at > view.now]:
+            yield Requeue(f"home:{placement.id}", min(future))
 
-    def _failover_target(self, view: View, home: VolumeHome) -> tuple[str, float]:
+    def _failover_target(self, view: View, placement: VolumeHome) -> tuple[str, float]:
         """Return (ID of the node to promote now, 0), or ("", seconds until a failover may be due), or ("", 0) if none is pending."""
-        if is_node_ready(view, home.node_id):
+        if is_node_ready(view, placement.node_id):
             # the node reports no data: its disk was replaced or wiped
-            lost = home.states.get(home.node_id, _STATE_WITH_DATA).number == 0
+            lost = placement.states.get(placement.node_id, _STATE_WITH_DATA).number == 0
             return next(
-                (node.id for node in failover_candidates(view, home) if lost and is_node_ready(view, node.id)), ""
+                (node.id for node in failover_candidates(view, placement) if lost and is_node_ready(view, node.id)), ""
             ), 0
-        after = home.spec.after / 10**9
-        for node in failover_candidates(view, home):
-            waits_for = (home.node_id,) if is_node_ready(view, node.id) else (home.node_id, node.id)
-            if (left := max(after - self._heartbeat_age(id) for id in waits_for)) > 0:
-                return "", left + REQUEUE_MARGIN
+        timeout = placement.spec.after / 10**9
+        for node in failover_candidates(view, placement):
+            waits_for = (placement.node_id,) if is_node_ready(view, node.id) else (placement.node_id, node.id)
+            if (remaining := max(timeout - self._heartbeat_age(id) for id in waits_for)) > 0:
+                return "", remaining + REQUEUE_MARGIN
             if is_node_ready(view, node.id):
                 return node.id, 0  # even if unschedulable: the volume then moves without data loss
         return "", 0
@@ -174,31 +187,31 @@ def _relevant_node_fields(node: object) -> object:
     return node.status.state, node.spec, description.task_fields, description.engine.labels, description.room
 
 
-def _relevant_placement_fields(home: object) -> object:
+def _relevant_placement_fields(placement: object) -> object:
     """Return a value for change detection. Replica freshness changes constantly, so it is included only during a move."""
-    if not isinstance(home, VolumeHome):
+    if not isinstance(placement, VolumeHome):
         return None
-    if home.moving:
-        return home
-    states = {id: (state.number, state.taken == EPOCH, state.trouble) for id, state in home.states.items()}
-    return replace(home, states={}, version=Version(), updated_at=EPOCH), states
+    if placement.moving:
+        return placement
+    states = {id: (state.number, state.taken == EPOCH, state.trouble) for id, state in placement.states.items()}
+    return replace(placement, states={}, version=Version(), updated_at=EPOCH), states
 
 
 def _placements_for_key(view: View, kind: str, id: str) -> Iterable[VolumeHome]:
     match kind:
         case "home":
-            found = view.get(VolumeHome, id)
-            return (found,) if found else ()
+            placement = view.get(VolumeHome, id)
+            return (placement,) if placement else ()
         case "volume":
             return view.find(VolumeHome, "name", id)
         case "service":
             service = view.get(Service, id)
             names = sorted(mounted_volume_names(view, service) if service else ())
-            return [home for name in names if (home := find_placement(view, name))]
-    homes = {home.id: home for home in view.find(VolumeHome, "node", id)}
+            return [p for name in names if (p := find_placement(view, name))]
+    placements = {p.id: p for p in view.find(VolumeHome, "node", id)}
     if can_host_volumes(view.get(Node, id)):
-        homes |= {home.id: home for home in view.find(VolumeHome, "short", "true")}
-    return [*homes.values()]
+        placements |= {p.id: p for p in view.find(VolumeHome, "short", "true")}
+    return [*placements.values()]
 
 
 def _backfill_placements(view: View, service_id: str) -> Iterator[Change | Requeue]:
@@ -207,63 +220,65 @@ def _backfill_placements(view: View, service_id: str) -> Iterator[Change | Reque
     if service is None or all(find_placement(view, name) for name in mounted_volume_names(view, service)):
         return
     tasks = [task for task in view.find(Task, "service", service_id) if task.node_id and should_run(task)]
-    found: dict[str, VolumeHome] = {}
+    created: dict[str, VolumeHome] = {}
     for task in tasks:
         spec = task_spec(view, task)
         for name in pinned_volume_names(view, service, task, spec) if spec else ():
-            if name not in found and find_placement(view, name) is None:
-                there = nodes_with_volume(view, name, service_id)
-                node_id = task.node_id if task.node_id in there else next(iter(there), task.node_id)
-                if home := assign_primary(view, name, node_id):
-                    found[name] = home
-    if found and find_outdated_manager(view, VOLUME_PLACEMENTS):
+            if name not in created and find_placement(view, name) is None:
+                holders = nodes_with_volume(view, name, service_id)
+                node_id = task.node_id if task.node_id in holders else next(iter(holders), task.node_id)
+                if placement := assign_primary(view, name, node_id):
+                    created[name] = placement
+    if created and find_outdated_manager(view, VOLUME_PLACEMENTS):
         yield Requeue(f"service:{service_id}", view.now + UPGRADE_POLL_INTERVAL)
-    elif found:
-        yield from map(Put, found.values())
+    elif created:
+        yield from map(Put, created.values())
 
 
-def _fail_over(home: VolumeHome, node_id: str) -> VolumeHome:
+def _fail_over(placement: VolumeHome, node_id: str) -> VolumeHome:
     """Promote a node. The old primary gets an entry in `states` even if it never reported one, so that it is notified."""
-    states = {home.node_id: VolumeState(number=home.number), **home.states}
-    return volume_moves.promote_replica(replace(home, states=states), node_id)
+    states = {placement.node_id: VolumeState(number=placement.number), **placement.states}
+    return volume_moves.promote_replica(replace(placement, states=states), node_id)
 
 
-def _removal_step(view: View, home: VolumeHome) -> Change | None:
+def _removal_step(view: View, placement: VolumeHome) -> Change | None:
     """Return the next step in removing a volume from all nodes, if any.
 
     Replicas are dropped, and the placement is deleted once no node has data. The removal is canceled if a service uses the volume
     again.
     """
-    if next(pinned_volume_users(view, home.spec.name), None):
-        return Put(replace(home, leaving=False, number=home.number + 1)) if home.leaving else None
-    if any(wish.spec.name == home.spec.name for wish in view.find(Volume, "name", home.spec.name.lower())):
-        gone = replace(home, leaving=True, copies=[], moving="", closed=False)
-        return Put(gone) if gone != home else None
-    return Delete(home) if home.leaving and not has_replica(view, home) else None
+    if next(pinned_volume_users(view, placement.spec.name), None):
+        return Put(replace(placement, leaving=False, number=placement.number + 1)) if placement.leaving else None
+    if any(
+        volume.spec.name == placement.spec.name for volume in view.find(Volume, "name", placement.spec.name.lower())
+    ):
+        removing = replace(placement, leaving=True, copies=[], moving="", closed=False)
+        return Put(removing) if removing != placement else None
+    return Delete(placement) if placement.leaving and not has_replica(view, placement) else None
 
 
-def _tasks_to_stop(view: View, home: VolumeHome) -> Iterator[Task]:
+def _tasks_to_stop(view: View, placement: VolumeHome) -> Iterator[Task]:
     """Yield the tasks that must stop using the volume.
 
     These run on the primary during a cutover, on a former primary, or on a drained primary that the volume is not moving away
     from.
     """
-    node, name = view.get(Node, home.node_id), home.spec.name
-    if home.closed:
+    node, name = view.get(Node, placement.node_id), placement.spec.name
+    if placement.closed:
         yield from (
             task
-            for task in view.find(Task, "node", home.node_id)
+            for task in view.find(Task, "node", placement.node_id)
             if should_run(task) and task_mounts_volume(view, task, name)
         )
         return
-    is_stuck = node is not None and node.spec.availability == "drain" and not home.moving
-    if home.number == 1 and not is_stuck:
+    is_stuck = node is not None and node.spec.availability == "drain" and not placement.moving
+    if placement.number == 1 and not is_stuck:
         return
     for service, _ in pinned_volume_users(view, name):
         for task in view.find(Task, "service", service.id):
-            is_former = task.node_id != home.node_id and task.node_id in home.states
-            must_end = (
-                is_stuck and task.node_id == home.node_id and find_unhealthy_peer(view, service, task.slot) is None
+            is_former = task.node_id != placement.node_id and task.node_id in placement.states
+            must_stop = (
+                is_stuck and task.node_id == placement.node_id and find_unhealthy_peer(view, service, task.slot) is None
             )
-            if should_run(task) and (is_former or must_end) and task_mounts_volume(view, task, name):
+            if should_run(task) and (is_former or must_stop) and task_mounts_volume(view, task, name):
                 yield task

@@ -39,130 +39,142 @@ DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service
 MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an aborted automatic move is retried
 
 
-def choose_move_target(view: View, party: Sequence[VolumeHome]) -> str:
+def choose_move_target(view: View, group: Sequence[VolumeHome]) -> str:
     """Return the ID of the node to which a group of colocated volumes should move, or "" if they stay."""
-    if any(_is_backing_off(view, home) for home in party):
+    if any(_is_backing_off(view, p) for p in group):
         return ""
-    if to := next((home.moving for home in party if home.moving), ""):
-        return to
-    present = [home for home in party if _is_primary_available(view, home)]
-    is_apart = len({home.node_id for home in present if is_primary_available(view, home)}) > 1
-    return select_next_primary(view, present) if is_apart or any(must_evacuate(view, home) for home in present) else ""
+    if target_id := next((p.moving for p in group if p.moving), ""):
+        return target_id
+    movable = [p for p in group if _is_primary_available(view, p)]
+    is_split = len({p.node_id for p in movable if is_primary_available(view, p)}) > 1
+    return select_next_primary(view, movable) if is_split or any(must_evacuate(view, p) for p in movable) else ""
 
 
-def find_blockers(view: View, party: Sequence[VolumeHome], target_id: str) -> list[VolumeHome]:
+def find_blockers(view: View, group: Sequence[VolumeHome], target_id: str) -> list[VolumeHome]:
     """Return volumes that keep a move to this node from advancing, at most one for each reason.
 
     The result is the same for all colocated volumes, so `advance_move` does not have to scan the group for each of them.
     """
-    along = [
-        one
-        for one in party
-        if one.moving in ("", target_id) and one.node_id != target_id and is_primary_available(view, one)
+    movers = [
+        p for p in group if p.moving in ("", target_id) and p.node_id != target_id and is_primary_available(view, p)
     ]
     reasons = (
-        (one for one in along if one.closed and not _is_handed_over(one)),
-        (one for one in along if _is_backing_off(view, one)),
-        (one for one in along if not _can_cut_over(view, one)),
+        (p for p in movers if p.closed and not _is_handed_over(p)),
+        (p for p in movers if _is_backing_off(view, p)),
+        (p for p in movers if not _can_cut_over(view, p)),
     )
-    return [one for blocked in reasons for one in islice(blocked, 1)]
+    return [p for blocked in reasons for p in islice(blocked, 1)]
 
 
-def advance_move(view: View, home: VolumeHome, blockers: Sequence[VolumeHome], to: str) -> VolumeHome:
-    """Return the placement after the next step of its move, if one is due. `to` is the result of `choose_move_target`."""
-    if not home.moving:
-        goes = (
-            to not in ("", home.node_id)
-            and _is_primary_available(view, home)
-            and (is_primary_available(view, home) or must_evacuate(view, home))
+def advance_move(view: View, placement: VolumeHome, blockers: Sequence[VolumeHome], target_id: str) -> VolumeHome:
+    """Return the placement after the next step of its move, if one is due. `target_id` is the result of `choose_move_target`."""
+    if not placement.moving:
+        starts = (
+            target_id not in ("", placement.node_id)
+            and _is_primary_available(view, placement)
+            and (is_primary_available(view, placement) or must_evacuate(view, placement))
         )
-        return replace(home, moving=to, since=view.now, note="") if goes else home
-    along = [home, *blockers]
-    target = view.get(Node, home.moving)
+        return replace(placement, moving=target_id, since=view.now, note="") if starts else placement
+    group = [placement, *blockers]
+    target = view.get(Node, placement.moving)
     if target is None or target.spec.availability != "active":
-        return abort_move(view, home, "the node takes no tasks any more")
-    if home.closed and all(_is_handed_over(one) for one in along if one.closed):
-        return promote_replica(home, home.moving)
+        return abort_move(view, placement, "the node takes no tasks any more")
+    if placement.closed and all(_is_handed_over(p) for p in group if p.closed):
+        return promote_replica(placement, placement.moving)
     if not can_host_volumes(target):  # it may come back
-        return replace(home, closed=False, since=view.now) if home.closed else home
-    if home.closed and view.now >= home.since + CUTOVER_TIMEOUT:
-        return abort_move(view, home, _replication_error(home) or "the rest of the data did not arrive in time")
-    if stays := next((one for one in along if _is_backing_off(view, one)), None):
-        return abort_move(view, home, f"volume {stays.spec.name}, which has to go along, stays")
-    if not home.closed and all(_can_cut_over(view, one) for one in along):
-        return replace(home, closed=True, closing=home.closing + 1, since=view.now)
-    return home
+        return replace(placement, closed=False, since=view.now) if placement.closed else placement
+    if placement.closed and view.now >= placement.since + CUTOVER_TIMEOUT:
+        return abort_move(
+            view, placement, _replication_error(placement) or "the rest of the data did not arrive in time"
+        )
+    if held_back := next((p for p in group if _is_backing_off(view, p)), None):
+        return abort_move(view, placement, f"volume {held_back.spec.name}, which has to go along, stays")
+    if not placement.closed and all(_can_cut_over(view, p) for p in group):
+        return replace(placement, closed=True, closing=placement.closing + 1, since=view.now)
+    return placement
 
 
-def request_move(view: View, home: VolumeHome, node_id: str) -> VolumeHome:
+def request_move(view: View, placement: VolumeHome, node_id: str) -> VolumeHome:
     """Start a user-requested move, replacing any move in progress. Requesting the current primary cancels the move."""
-    return replace(home, moving=node_id if node_id != home.node_id else "", closed=False, since=view.now, note="")
+    return replace(
+        placement, moving=node_id if node_id != placement.node_id else "", closed=False, since=view.now, note=""
+    )
 
 
-def promote_replica(home: VolumeHome, node_id: str) -> VolumeHome:
+def promote_replica(placement: VolumeHome, node_id: str) -> VolumeHome:
     """Return the placement with `node_id` as its primary, in a new epoch."""
-    copies = [id for id in home.copies if id != node_id]
-    return replace(home, node_id=node_id, number=home.number + 1, copies=copies, moving="", closed=False, note="")
+    replicas = [id for id in placement.copies if id != node_id]
+    return replace(
+        placement, node_id=node_id, number=placement.number + 1, copies=replicas, moving="", closed=False, note=""
+    )
 
 
-def abort_move(view: View, home: VolumeHome, why: str) -> VolumeHome:
-    node = view.get(Node, home.moving)
-    note = f"the move to {f'node {node_name(node)}' if node else 'a node that was removed'} was given up: {why}"
-    return replace(home, moving="", closed=False, since=view.now, note=note)
+def abort_move(view: View, placement: VolumeHome, reason: str) -> VolumeHome:
+    node = view.get(Node, placement.moving)
+    note = f"the move to {f'node {node_name(node)}' if node else 'a node that was removed'} was given up: {reason}"
+    return replace(placement, moving="", closed=False, since=view.now, note=note)
 
 
-def next_move_check(view: View, home: VolumeHome) -> datetime | None:
+def next_move_check(view: View, placement: VolumeHome) -> datetime | None:
     """Return when the move must be reconciled again even if nothing changes."""
-    if home.moving and not home.closed and has_current_replica(home, home.moving) and is_disruption_blocked(view, home):
+    if (
+        placement.moving
+        and not placement.closed
+        and has_current_replica(placement, placement.moving)
+        and is_disruption_blocked(view, placement)
+    ):
         return view.now + DISRUPTION_POLL_INTERVAL
-    if home.moving:
-        return home.since + (CUTOVER_TIMEOUT if home.closed else CATCH_UP_TIMEOUT)
-    return home.since + MOVE_RETRY_DELAY if home.note else None
+    if placement.moving:
+        return placement.since + (CUTOVER_TIMEOUT if placement.closed else CATCH_UP_TIMEOUT)
+    return placement.since + MOVE_RETRY_DELAY if placement.note else None
 
 
-def must_evacuate(view: View, home: VolumeHome) -> bool:
+def must_evacuate(view: View, placement: VolumeHome) -> bool:
     """Return whether the volume's services cannot run on its primary, and that node is able to hand the volume over."""
-    node = view.get(Node, home.node_id)
+    node = view.get(Node, placement.node_id)
     if (
         node is None
-        or not _is_primary_available(view, home)
-        or next(pinned_volume_users(view, home.spec.name), None) is None
+        or not _is_primary_available(view, placement)
+        or next(pinned_volume_users(view, placement.spec.name), None) is None
     ):
         return False
     is_idle = node.spec.availability == "pause" and not any(
-        should_run(task) and task_mounts_volume(view, task, home.spec.name) for task in view.find(Task, "node", node.id)
+        should_run(task) and task_mounts_volume(view, task, placement.spec.name)
+        for task in view.find(Task, "node", node.id)
     )
-    return is_idle or node.spec.availability == "drain" or not satisfies_constraints(view, home, node)
+    return is_idle or node.spec.availability == "drain" or not satisfies_constraints(view, placement, node)
 
 
-def _is_primary_available(view: View, home: VolumeHome) -> bool:
+def _is_primary_available(view: View, placement: VolumeHome) -> bool:
     """Return whether the primary is ready and its release supports moving volumes."""
-    node = view.get(Node, home.node_id)
+    node = view.get(Node, placement.node_id)
     return node is not None and node.status.state == "ready" and VOLUME_PLACEMENTS in node.description.task_fields
 
 
-def _is_backing_off(view: View, home: VolumeHome) -> bool:
+def _is_backing_off(view: View, placement: VolumeHome) -> bool:
     """Return whether a move of this volume was aborted recently."""
-    return bool(home.note) and not home.moving and view.now < home.since + MOVE_RETRY_DELAY
+    return bool(placement.note) and not placement.moving and view.now < placement.since + MOVE_RETRY_DELAY
 
 
-def _can_cut_over(view: View, home: VolumeHome) -> bool:
-    return home.closed or (
-        has_current_replica(home, home.moving) and _is_cutover_due(view, home) and not is_disruption_blocked(view, home)
+def _can_cut_over(view: View, placement: VolumeHome) -> bool:
+    return placement.closed or (
+        has_current_replica(placement, placement.moving)
+        and _is_cutover_due(view, placement)
+        and not is_disruption_blocked(view, placement)
     )
 
 
-def _is_handed_over(home: VolumeHome) -> bool:
-    state = home.states.get(home.node_id)
-    return state is not None and state.handed == home.closing and has_current_replica(home, home.moving)
+def _is_handed_over(placement: VolumeHome) -> bool:
+    state = placement.states.get(placement.node_id)
+    return state is not None and state.handed == placement.closing and has_current_replica(placement, placement.moving)
 
 
-def is_disruption_blocked(view: View, home: VolumeHome) -> bool:
+def is_disruption_blocked(view: View, placement: VolumeHome) -> bool:
     """Return whether the volume's tasks must keep running because other tasks of their one-by-one service are not up."""
     tasks = [
         task
-        for task in view.find(Task, "node", home.node_id)
-        if should_run(task) and task_mounts_volume(view, task, home.spec.name)
+        for task in view.find(Task, "node", placement.node_id)
+        if should_run(task) and task_mounts_volume(view, task, placement.spec.name)
     ]
     services = ((view.get(Service, task.service_id), task.slot) for task in tasks)
     return any(
@@ -170,10 +182,13 @@ def is_disruption_blocked(view: View, home: VolumeHome) -> bool:
     )
 
 
-def _is_cutover_due(view: View, home: VolumeHome) -> bool:
-    return abs(view.now - home.states[home.moving].taken) < MAX_REPLICA_AGE or view.now >= home.since + CATCH_UP_TIMEOUT
+def _is_cutover_due(view: View, placement: VolumeHome) -> bool:
+    return (
+        abs(view.now - placement.states[placement.moving].taken) < MAX_REPLICA_AGE
+        or view.now >= placement.since + CATCH_UP_TIMEOUT
+    )
 
 
-def _replication_error(home: VolumeHome) -> str:
-    states = (home.states.get(id) for id in (home.moving, home.node_id))
+def _replication_error(placement: VolumeHome) -> str:
+    states = (placement.states.get(id) for id in (placement.moving, placement.node_id))
     return next((state.trouble for state in states if state and state.trouble), "")

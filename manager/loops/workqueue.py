@@ -111,17 +111,17 @@ class WorkQueue:
             raise LoopError(f"the {loop.name} loop failed on {key!r}: {error!r}") from error
         return changes
 
-    def _set_timer(self, number: int, wake: Requeue) -> None:
-        known = self._timers.get((number, wake.key))
-        if known is None or wake.at < known:
-            self._timers[number, wake.key] = wake.at
-            heapq.heappush(self._timer_heap, (wake.at, number, wake.key))
+    def _set_timer(self, number: int, requeue: Requeue) -> None:
+        current = self._timers.get((number, requeue.key))
+        if current is None or requeue.at < current:
+            self._timers[number, requeue.key] = requeue.at
+            heapq.heappush(self._timer_heap, (requeue.at, number, requeue.key))
 
     def _fire_timers(self, now: datetime) -> None:
         """Enqueue the keys whose timers are due. If the clock was set back, all timers are invalid and fire immediately."""
-        back = self._now is not None and now < self._now - MAX_CLOCK_SKEW
+        clock_reset = self._now is not None and now < self._now - MAX_CLOCK_SKEW
         self._now = now
-        while self._timer_heap and (back or self._timer_heap[0][0] <= now):
+        while self._timer_heap and (clock_reset or self._timer_heap[0][0] <= now):
             at, number, key = heapq.heappop(self._timer_heap)
             if self._timers.get((number, key)) == at:
                 del self._timers[number, key]

@@ -15,15 +15,15 @@ from manager.store.base import Change, Delete, View
 BLOB_GRACE_PERIOD = timedelta(hours=24)  # time for an uploaded blob to be referenced by a manifest
 
 
-def collect_garbage(view: View, given: CollectGarbage) -> tuple[Sequence[Change], CollectionResult]:
+def collect_garbage(view: View, request: CollectGarbage) -> tuple[Sequence[Change], CollectionResult]:
     """Return the changes for an on-demand garbage collection, and a summary.
 
     The grace period also applies to the blobs of manifests deleted now.
     """
-    grace = timedelta(seconds=given.grace)
-    loose = [*_unreachable_manifests(view, grace)] if given.untagged else []
-    changes: list[Change] = [*delete_manifests(view, *loose)]
-    gone = {manifest.id for manifest in loose}
+    grace = timedelta(seconds=request.grace)
+    unreachable = [*_unreachable_manifests(view, grace)] if request.untagged else []
+    changes: list[Change] = [*delete_manifests(view, *unreachable)]
+    deleted = {manifest.id for manifest in unreachable}
     if grace:
         idle = [
             blob
@@ -31,21 +31,21 @@ def collect_garbage(view: View, given: CollectGarbage) -> tuple[Sequence[Change]
             if is_unreferenced(view, blob) and blob.idle_since + grace <= view.now
         ]
     else:
-        idle = [blob for blob in view.all(RegistryBlob) if is_unreferenced(view, blob, gone)]
+        idle = [blob for blob in view.all(RegistryBlob) if is_unreferenced(view, blob, deleted)]
         dropped = {blob.id for blob in idle}
         changes = [change for change in changes if change.object.id not in dropped]
     changes += map(Delete, idle)
     freed = _freed_bytes(
         view,
         {object.id: (object.content, object.size) for object in idle}
-        | {object.id: (object.content, object.size) for object in loose},
+        | {object.id: (object.content, object.size) for object in unreachable},
     )
-    return changes, CollectionResult(manifests=len(loose), blobs=len(idle), size=freed)
+    return changes, CollectionResult(manifests=len(unreachable), blobs=len(idle), size=freed)
 
 
-def is_unreferenced(view: View, blob: RegistryBlob, gone: set[str] | None = None) -> bool:
-    """Return whether no manifest in the blob's repository references it, ignoring the manifest IDs in `gone`."""
-    return all(manifest.id in (gone or ()) for manifest in view.find(RegistryManifest, "names", blob.id))
+def is_unreferenced(view: View, blob: RegistryBlob, deleted: set[str] | None = None) -> bool:
+    """Return whether no manifest in the blob's repository references it, ignoring the manifest IDs in `deleted`."""
+    return all(manifest.id in (deleted or ()) for manifest in view.find(RegistryManifest, "names", blob.id))
 
 
 def _unreachable_manifests(view: View, grace: timedelta) -> Iterator[RegistryManifest]:
@@ -56,9 +56,9 @@ def _unreachable_manifests(view: View, grace: timedelta) -> Iterator[RegistryMan
         manifest = view.get(RegistryManifest, queue.pop())
         if manifest is None:
             continue
-        about = view.find(RegistryManifest, "subject", manifest.id)
+        referrers = view.find(RegistryManifest, "subject", manifest.id)
         for id in [repository_object_id(manifest.repository, child) for child in manifest.children] + [
-            m.id for m in about
+            m.id for m in referrers
         ]:
             if id not in reached:
                 reached.add(id)
@@ -83,6 +83,6 @@ def _pinned_digests(view: View) -> set[str]:
     return {image.partition("@")[2] for image in images if "@" in image}
 
 
-def _freed_bytes(view: View, gone: Mapping[str, tuple[str, int]]) -> int:
-    """Return the number of bytes freed by deleting the objects in `gone`, which maps each ID to (content, size)."""
-    return sum(size for content, size in set(gone.values()) if content_references(view, content) <= gone.keys())
+def _freed_bytes(view: View, deleted: Mapping[str, tuple[str, int]]) -> int:
+    """Return the number of bytes freed by deleting the objects in `deleted`, which maps each ID to (content, size)."""
+    return sum(size for content, size in set(deleted.values()) if content_references(view, content) <= deleted.keys())

@@ -25,48 +25,48 @@ from manager.store import base
 from manager.store.base import Change, Put, View
 
 
-def put_blob(view: View, given: PutBlob) -> Sequence[Change]:
-    return [*_link_blob(view, given.repository, given.blob), *record_holder(view, given.node_id, [given.blob])]
+def put_blob(view: View, request: PutBlob) -> Sequence[Change]:
+    return [*_link_blob(view, request.repository, request.blob), *record_holder(view, request.node_id, [request.blob])]
 
 
-def mount_blob(view: View, given: MountBlob) -> tuple[Sequence[Change], Blob | None]:
+def mount_blob(view: View, request: MountBlob) -> tuple[Sequence[Change], Blob | None]:
     """Mount a blob from another repository. The returned blob is None if the source does not have it."""
-    found = view.find(RegistryBlob, "digest", given.digest)
-    source = next((blob for blob in found if given.source in ("", blob.repository)), None)
+    matches = view.find(RegistryBlob, "digest", request.digest)
+    source = next((blob for blob in matches if request.source in ("", blob.repository)), None)
     if source is None:
         return [], None
     blob = Blob(digest=source.digest, size=source.size, content=source.content)
-    return [*_link_blob(view, given.repository, blob)], blob
+    return [*_link_blob(view, request.repository, blob)], blob
 
 
-def put_manifest(view: View, given: PutManifest) -> tuple[Sequence[Change], MissingDigests]:
-    missing = [*_missing_references(view, given)]
-    if missing and not given.lacking:
+def put_manifest(view: View, request: PutManifest) -> tuple[Sequence[Change], MissingDigests]:
+    missing = [*_missing_references(view, request)]
+    if missing and not request.lacking:
         return [], MissingDigests(digests=missing)
-    manifest, repository = given.manifest, given.repository
+    manifest, repository = request.manifest, request.repository
     changes: list[Change] = []
-    for blob in given.blobs if given.lacking else ():
+    for blob in request.blobs if request.lacking else ():
         changes += [*_link_blob(view, repository, blob), *_ensure_content_record(view, blob)]
-    changes += record_holder(view, given.node_id, [Blob(digest=manifest.content_digest, size=manifest.size)])
-    changes += _put_manifest(view, given)
-    for name in given.tags:
+    changes += record_holder(view, request.node_id, [Blob(digest=manifest.content_digest, size=manifest.size)])
+    changes += _put_manifest(view, request)
+    for name in request.tags:
         id = tag_id(repository, name)
         tag = view.get(RegistryTag, id) or RegistryTag(id=id, repository=repository, tag=name, digest="")
-        changes.append(Put(replace(tag, digest=manifest.digest, node="" if given.lacking else given.node_id)))
+        changes.append(Put(replace(tag, digest=manifest.digest, node="" if request.lacking else request.node_id)))
     return changes, MissingDigests()
 
 
-def check_tag_ownership(view: View, given: PutManifest) -> None:
+def check_tag_ownership(view: View, request: PutManifest) -> None:
     """Raise Forbidden if a worker's push would overwrite a tag that another existing node pushed."""
-    for name in given.tags:
-        tag = view.get(RegistryTag, tag_id(given.repository, name))
-        if tag is None or tag.digest == given.manifest.digest or tag.node in ("", given.node_id):
+    for name in request.tags:
+        tag = view.get(RegistryTag, tag_id(request.repository, name))
+        if tag is None or tag.digest == request.manifest.digest or tag.node in ("", request.node_id):
             continue
-        if (other := view.get(Node, tag.node)) is not None:
+        if (owner := view.get(Node, tag.node)) is not None:
             raise Forbidden(
-                f"{given.repository}:{name} was pushed on node {node_name(other)}, and this one is no manager: "
+                f"{request.repository}:{name} was pushed on node {node_name(owner)}, and this one is no manager: "
                 "push on that node or on a manager, or choose another tag",
-                ("node", given.node_id),
+                ("node", request.node_id),
             )
 
 
@@ -80,29 +80,29 @@ def record_holder(view: View, node_id: str, blobs: Iterable[Blob]) -> Iterator[C
             yield Put(replace(content, holders=[*content.holders, node_id]))
 
 
-def record_fetched_blobs(view: View, given: HeldContent) -> Sequence[Change]:
+def record_fetched_blobs(view: View, report: HeldContent) -> Sequence[Change]:
     """Record the blobs that a node has fetched, ignoring those that are not assigned to it."""
-    wanted = [view.get(RegistryContent, digest) for digest in given.digests]
-    blobs = [Blob(digest=c.id, size=c.size) for c in wanted if c is not None and given.node_id in c.wanted]
-    return [*record_holder(view, given.node_id, blobs)]
+    contents = [view.get(RegistryContent, digest) for digest in report.digests]
+    blobs = [Blob(digest=c.id, size=c.size) for c in contents if c is not None and report.node_id in c.wanted]
+    return [*record_holder(view, report.node_id, blobs)]
 
 
-def delete_reference(view: View, given: DeleteRequest) -> tuple[Sequence[Change], DeleteResult]:
-    id = repository_object_id(given.repository, given.reference)
-    if given.blob:
+def delete_reference(view: View, request: DeleteRequest) -> tuple[Sequence[Change], DeleteResult]:
+    id = repository_object_id(request.repository, request.reference)
+    if request.blob:
         return _delete_blob(view, id)
-    tag = view.get(RegistryTag, tag_id(given.repository, given.reference))
+    tag = view.get(RegistryTag, tag_id(request.repository, request.reference))
     if tag is not None:
         return [base.Delete(tag)], DeleteResult(done=True, known=True)
     manifest = view.get(RegistryManifest, id)
     if manifest is None:
-        return [], DeleteResult(known=repository_exists(view, given.repository))
+        return [], DeleteResult(known=repository_exists(view, request.repository))
     return [*delete_manifests(view, manifest)], DeleteResult(done=True, known=True)
 
 
 def delete_manifests(view: View, *manifests: RegistryManifest) -> Iterator[Change]:
     """Delete manifests and their tags. Blobs that no other manifest references start their grace period."""
-    gone = {manifest.id for manifest in manifests}
+    deleted = {manifest.id for manifest in manifests}
     idle: dict[str, None] = {}
     for manifest in manifests:
         yield base.Delete(manifest)
@@ -110,7 +110,7 @@ def delete_manifests(view: View, *manifests: RegistryManifest) -> Iterator[Chang
         idle |= dict.fromkeys(repository_object_id(manifest.repository, digest) for digest in manifest.blobs)
     for id in idle:
         blob = view.get(RegistryBlob, id)
-        if blob is not None and all(user.id in gone for user in view.find(RegistryManifest, "names", id)):
+        if blob is not None and all(user.id in deleted for user in view.find(RegistryManifest, "names", id)):
             yield Put(replace(blob, idle_since=view.now))
 
 
@@ -127,14 +127,14 @@ def _delete_blob(view: View, id: str) -> tuple[Sequence[Change], DeleteResult]:
 def _link_blob(view: View, repository: str, blob: Blob) -> Iterator[Change]:
     """Add a blob to the repository, or restart its grace period if it is already there but unreferenced."""
     id = repository_object_id(repository, blob.digest)
-    found = view.get(RegistryBlob, id)
-    if found is None:
-        found = RegistryBlob(
+    record = view.get(RegistryBlob, id)
+    if record is None:
+        record = RegistryBlob(
             id=id, repository=repository, digest=blob.digest, content=blob.content_digest, size=blob.size
         )
     elif view.find(RegistryManifest, "names", id):
         return
-    yield Put(replace(found, idle_since=view.now))
+    yield Put(replace(record, idle_since=view.now))
 
 
 def _ensure_content_record(view: View, blob: Blob) -> Iterator[Change]:
@@ -143,32 +143,34 @@ def _ensure_content_record(view: View, blob: Blob) -> Iterator[Change]:
         yield Put(RegistryContent(id=blob.content_digest, size=blob.size))
 
 
-def _put_manifest(view: View, given: PutManifest) -> Iterator[Change]:
-    manifest = given.manifest
-    id = repository_object_id(given.repository, manifest.digest)
-    found = view.get(RegistryManifest, id)
-    made = RegistryManifest(
+def _put_manifest(view: View, request: PutManifest) -> Iterator[Change]:
+    manifest = request.manifest
+    id = repository_object_id(request.repository, manifest.digest)
+    existing = view.get(RegistryManifest, id)
+    record = RegistryManifest(
         id=id,
-        repository=given.repository,
+        repository=request.repository,
         digest=manifest.digest,
         content=manifest.content_digest,
         size=manifest.size,
         media_type=manifest.media_type,
-        blobs=[blob.digest for blob in given.blobs],
-        children=given.children,
-        subject=given.subject,
+        blobs=[blob.digest for blob in request.blobs],
+        children=request.children,
+        subject=request.subject,
         artifact_type=manifest.artifact_type,
     )
-    if found is None:
-        yield Put(made)
-    elif found.media_type != manifest.media_type:
-        yield Put(replace(made, version=found.version, created_at=found.created_at, updated_at=found.updated_at))
+    if existing is None:
+        yield Put(record)
+    elif existing.media_type != manifest.media_type:
+        yield Put(
+            replace(record, version=existing.version, created_at=existing.created_at, updated_at=existing.updated_at)
+        )
 
 
-def _missing_references(view: View, given: PutManifest) -> Iterator[str]:
-    for blob in given.blobs:
-        if view.get(RegistryBlob, repository_object_id(given.repository, blob.digest)) is None:
+def _missing_references(view: View, request: PutManifest) -> Iterator[str]:
+    for blob in request.blobs:
+        if view.get(RegistryBlob, repository_object_id(request.repository, blob.digest)) is None:
             yield blob.digest
-    for digest in given.children:
-        if view.get(RegistryManifest, repository_object_id(given.repository, digest)) is None:
+    for digest in request.children:
+        if view.get(RegistryManifest, repository_object_id(request.repository, digest)) is None:
             yield digest

@@ -24,12 +24,12 @@ from manager.store.base import View
 REFERRERS_PAGE_SIZE = 200
 
 
-def find_manifest(view: View, asked: FindManifest) -> FoundManifest:
-    tag = view.get(RegistryTag, tag_id(asked.repository, asked.reference))
-    digest = tag.digest if tag is not None else asked.reference
-    manifest = view.get(RegistryManifest, repository_object_id(asked.repository, digest))
+def find_manifest(view: View, request: FindManifest) -> FoundManifest:
+    tag = view.get(RegistryTag, tag_id(request.repository, request.reference))
+    digest = tag.digest if tag is not None else request.reference
+    manifest = view.get(RegistryManifest, repository_object_id(request.repository, digest))
     if manifest is None:
-        return FoundManifest(known=repository_exists(view, asked.repository))
+        return FoundManifest(known=repository_exists(view, request.repository))
     at = (tag or manifest).updated_at
     return FoundManifest(
         known=True,
@@ -43,10 +43,10 @@ def find_manifest(view: View, asked: FindManifest) -> FoundManifest:
     )
 
 
-def find_blob(view: View, asked: FindBlob) -> FoundBlob:
-    blob = view.get(RegistryBlob, repository_object_id(asked.repository, asked.digest))
+def find_blob(view: View, request: FindBlob) -> FoundBlob:
+    blob = view.get(RegistryBlob, repository_object_id(request.repository, request.digest))
     if blob is None:
-        return FoundBlob(known=repository_exists(view, asked.repository))
+        return FoundBlob(known=repository_exists(view, request.repository))
     return FoundBlob(known=True, blob=Blob(digest=blob.digest, size=blob.size, content=blob.content))
 
 
@@ -59,13 +59,13 @@ def repository_exists(view: View, repository: str) -> bool:
     )
 
 
-def list_names(view: View, asked: ListRequest) -> NameList:
-    if not asked.repository:
-        return _paginate(repository_names(view), asked)
-    tags = [tag.tag for tag in view.find(RegistryTag, "repository", asked.repository)]
-    if not tags and not repository_exists(view, asked.repository):
+def list_names(view: View, request: ListRequest) -> NameList:
+    if not request.repository:
+        return _paginate(repository_names(view), request)
+    tags = [tag.tag for tag in view.find(RegistryTag, "repository", request.repository)]
+    if not tags and not repository_exists(view, request.repository):
         return NameList(known=False)
-    return _paginate(tags, asked)
+    return _paginate(tags, request)
 
 
 def repository_names(view: View) -> set[str]:
@@ -81,23 +81,23 @@ def lexical_sort_key(name: str) -> tuple[str, str]:
     return name.lower(), name
 
 
-def _paginate(names: Iterable[str], asked: ListRequest) -> NameList:
+def _paginate(names: Iterable[str], request: ListRequest) -> NameList:
     ordered = sorted(names, key=lexical_sort_key)
-    begin = bisect_right(ordered, lexical_sort_key(asked.last), key=lexical_sort_key) if asked.last else 0
-    end = len(ordered) if asked.limit is None else begin + asked.limit
-    return NameList(names=ordered[begin:end], more=bool(asked.limit) and end < len(ordered))
+    start = bisect_right(ordered, lexical_sort_key(request.last), key=lexical_sort_key) if request.last else 0
+    end = len(ordered) if request.limit is None else start + request.limit
+    return NameList(names=ordered[start:end], more=bool(request.limit) and end < len(ordered))
 
 
-def find_referrers(view: View, asked: FindReferrers) -> Referrers:
-    found = view.find(RegistryManifest, "subject", repository_object_id(asked.repository, asked.subject))
-    fitting = sorted(
-        (m for m in found if asked.artifact_type in ("", m.artifact_type) and m.digest > asked.last),
+def find_referrers(view: View, request: FindReferrers) -> Referrers:
+    referrers = view.find(RegistryManifest, "subject", repository_object_id(request.repository, request.subject))
+    matches = sorted(
+        (m for m in referrers if request.artifact_type in ("", m.artifact_type) and m.digest > request.last),
         key=lambda manifest: manifest.digest,
     )
-    told = [
+    page = [
         Manifest(
             digest=m.digest, content=m.content, size=m.size, media_type=m.media_type, artifact_type=m.artifact_type
         )
-        for m in fitting[:REFERRERS_PAGE_SIZE]
+        for m in matches[:REFERRERS_PAGE_SIZE]
     ]
-    return Referrers(manifests=told, more=len(fitting) > REFERRERS_PAGE_SIZE)
+    return Referrers(manifests=page, more=len(matches) > REFERRERS_PAGE_SIZE)

@@ -26,10 +26,10 @@ def reconcile_content(view: View, content: RegistryContent) -> Iterator[Change]:
     if not content_references(view, content.id):
         yield Delete(content)
         return
-    wanted = _desired_holders(view, content)
-    holders = [id for id in content.holders if id in wanted]
-    if (wanted, holders) != (content.wanted, content.holders):
-        yield Put(replace(content, wanted=wanted, holders=holders))
+    desired = _desired_holders(view, content)
+    holders = [id for id in content.holders if id in desired]
+    if (desired, holders) != (content.wanted, content.holders):
+        yield Put(replace(content, wanted=desired, holders=holders))
 
 
 def content_references(view: View, content: str) -> set[str]:
@@ -40,8 +40,8 @@ def content_references(view: View, content: str) -> set[str]:
 
 def is_fully_replicated(view: View, content: RegistryContent) -> bool:
     """Return whether the content is on the configured number of nodes, or on every eligible node."""
-    enough = registry_config(view).copies
-    return len(_available_holders(view, content)) >= enough or not any(
+    replicas = registry_config(view).copies
+    return len(_available_holders(view, content)) >= replicas or not any(
         can_store_content(node) and node.id not in content.holders for node in view.all(Node)
     )
 
@@ -58,17 +58,19 @@ def replica_expiry(view: View, node: Node) -> datetime | None:
 
 
 def _desired_holders(view: View, content: RegistryContent) -> list[str]:
-    copies = registry_config(view).copies
-    good = _available_holders(view, content)
-    if len(good) >= copies:
-        kept = sorted(good, key=lambda id: (id not in content.wanted, _rendezvous_hash(content.id, id)))[:copies]
-        return sorted(kept)
+    replicas = registry_config(view).copies
+    available = _available_holders(view, content)
+    if len(available) >= replicas:
+        selected = sorted(available, key=lambda id: (id not in content.wanted, _rendezvous_hash(content.id, id)))[
+            :replicas
+        ]
+        return sorted(selected)
     holders = [id for id in content.holders if view.get(Node, id) is not None]
     if not holders:  # there is no source to replicate from
         return []
-    able = [node.id for node in view.all(Node) if can_store_content(node) and node.id not in holders]
-    able.sort(key=lambda id: (id not in content.wanted, _rendezvous_hash(content.id, id)))
-    return sorted([*holders, *able[: copies - len(good)]])
+    candidates = [node.id for node in view.all(Node) if can_store_content(node) and node.id not in holders]
+    candidates.sort(key=lambda id: (id not in content.wanted, _rendezvous_hash(content.id, id)))
+    return sorted([*holders, *candidates[: replicas - len(available)]])
 
 
 def _available_holders(view: View, content: RegistryContent) -> list[str]:

@@ -39,11 +39,11 @@ def annotate_capacity(view: View, deploy: PlannedDeploy) -> Plan:
                 planned.delete(task)
     loads = NodeLoadCache().node_loads(planned)
     ready = sorted(filter(is_schedulable, loads), key=lambda load: load.node.id)
-    found = {
+    errors = {
         name: _simulate_placement(planned, service, loads, ready, name in restarted)
         for name, service in services.items()
     }
-    steps = [replace(step, trouble=found[step.name]) if found.get(step.name) else step for step in deploy.plan.steps]
+    steps = [replace(step, trouble=errors[step.name]) if errors.get(step.name) else step for step in deploy.plan.steps]
     return replace(deploy.plan, steps=steps)
 
 
@@ -63,16 +63,16 @@ def _simulate_placement(
     if first is None:
         return ""
     ready.sort(key=attrgetter("tasks"))
-    wanted, verdicts = (
+    reservation, pipeline = (
         task_reservation(spec),
         FilterPipeline(task_filters(first, spec), filterfalse(is_schedulable, loads)),
     )
     nodes = build_spread_tree(service.id, ready, spread_labels(spec), frozenset())
     for task in (first, *tasks):
-        load = nodes.best_node(verdicts.fits)
+        load = nodes.best_node(pipeline.fits)
         if load is None:
-            return verdicts.reason
-        load.add_task(replace(task, assigned_generic_resources=_claim_generic_resources(load, service)), wanted)
+            return pipeline.reason
+        load.add_task(replace(task, assigned_generic_resources=_claim_generic_resources(load, service)), reservation)
         nodes.record_placement()
     return ""
 
@@ -82,12 +82,12 @@ def _claim_generic_resources(load: NodeLoad, service: Service) -> tuple[GenericR
 
 
 def _new_tasks(view: View, service: Service, restarted: bool) -> Iterator[Task]:
-    there = sum(map(should_run, view.find(Task, "service", service.id)))
+    live = sum(map(should_run, view.find(Task, "service", service.id)))
     count = desired_replicas(service.spec.mode) or 0
-    if restarted and there:  # start-first: new tasks run next to old ones, one batch at a time
+    if restarted and live:  # start-first: new tasks run next to old ones, one batch at a time
         count = min(count, _update_config(service).parallelism or count)
     else:
-        count -= there
+        count -= live
     ports = tuple(host_ports(service.spec))
     for slot in range(1, count + 1):
         yield replace(new_task(service, f"new{slot}", slot=slot), endpoint_ports=ports)

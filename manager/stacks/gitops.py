@@ -21,26 +21,26 @@ from manager.store.base import Change, Delete, Put, View
 _INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
 
 
-def validate_gitops_settings(wanted: GitOpsSource) -> GitOpsSource:
+def validate_gitops_settings(source: GitOpsSource) -> GitOpsSource:
     """Validate and normalize GitOps settings. Raises InvalidArgument."""
-    if not wanted.branch.isprintable() or _INVALID_BRANCH_CHARS & {*wanted.branch}:
-        raise InvalidArgument(f"invalid branch {wanted.branch!r}: give the name of a branch, as main")
-    if not wanted.path.strip("/") or "\0" in wanted.path:
-        raise InvalidArgument(f"invalid path {wanted.path!r}: give that of the compose file in the repository")
-    if wanted.every < SECOND:
+    if not source.branch.isprintable() or _INVALID_BRANCH_CHARS & {*source.branch}:
+        raise InvalidArgument(f"invalid branch {source.branch!r}: give the name of a branch, as main")
+    if not source.path.strip("/") or "\0" in source.path:
+        raise InvalidArgument(f"invalid path {source.path!r}: give that of the compose file in the repository")
+    if source.every < SECOND:
         raise InvalidArgument("a repository can be asked once a second at most")
-    return replace(wanted, url=normalize_git_url(wanted.url))
+    return replace(source, url=normalize_git_url(source.url))
 
 
 def enable_sync(
-    view: View, name: str, wanted: GitOpsSource, vault: Vault, given: str = "", ids: Callable[[], str] = object_id
+    view: View, name: str, source: GitOpsSource, vault: Vault, credentials: str = "", ids: Callable[[], str] = object_id
 ) -> list[Change]:
-    """Enable GitOps sync and reset its state. `given` holds registry credentials for the images. Raises Conflict, NotFound."""
-    if wanted.secret:
-        repository_secret(view, wanted)
+    """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound."""
+    if source.secret:
+        repository_secret(view, source)
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
-    sealed = pull_credentials.seal_stack_credentials(vault, stack.id, given)
-    return [Put(replace(stack, follow=wanted, commit="", trouble="", hosts="", accounts=sealed))]
+    sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
+    return [Put(replace(stack, follow=source, commit="", trouble="", hosts="", accounts=sealed))]
 
 
 def disable_sync(view: View, name: str) -> list[Change]:
@@ -48,33 +48,33 @@ def disable_sync(view: View, name: str) -> list[Change]:
     stack = find_stack(view, name)
     if stack is None or stack.follow is None:
         raise NotFound(f"stack {name} follows no repository", ("stack", name))
-    alone = replace(stack, follow=None, commit="", trouble="", hosts="", accounts=b"")
-    return [Put(alone) if stack.revisions else Delete(stack)]
+    unsynced = replace(stack, follow=None, commit="", trouble="", hosts="", accounts=b"")
+    return [Put(unsynced) if stack.revisions else Delete(stack)]
 
 
-def repository_secret(view: View, wanted: GitOpsSource) -> Secret:
+def repository_secret(view: View, source: GitOpsSource) -> Secret:
     """Return the secret used to access the repository. Raises NotFound."""
-    found = next(iter(view.find(Secret, "name", wanted.secret.lower())), None)
-    if found is None:
-        raise NotFound(f"secret {wanted.secret} is not there: create it by `shoal secret create {wanted.secret} FILE`")
-    return found
+    secret = next(iter(view.find(Secret, "name", source.secret.lower())), None)
+    if secret is None:
+        raise NotFound(f"secret {source.secret} is not there: create it by `shoal secret create {source.secret} FILE`")
+    return secret
 
 
-def stack_if_unchanged(view: View, asked: Stack) -> Stack | None:
-    """Return the current stack, or None if it was deleted or its GitOps settings or commit changed since `asked` was read."""
-    stack = view.get(Stack, asked.id)
-    same = stack is not None and (stack.follow, stack.commit) == (asked.follow, asked.commit)
+def stack_if_unchanged(view: View, original: Stack) -> Stack | None:
+    """Return the current stack, or None if it was deleted or its GitOps settings or commit changed since `original` was read."""
+    stack = view.get(Stack, original.id)
+    same = stack is not None and (stack.follow, stack.commit) == (original.follow, original.commit)
     return stack if same else None
 
 
 def deploy_commit(
-    view: View, asked: Stack, found: FetchProjectResponse, prepared: PreparedDeployment, vault: Vault
+    view: View, original: Stack, fetched: FetchProjectResponse, prepared: PreparedDeployment, vault: Vault
 ) -> list[Change]:
     """Return the changes that deploy a commit and record its hash, so that no other manager redeploys it. Raises DeployRejected."""
-    stack = stack_if_unchanged(view, asked)
+    stack = stack_if_unchanged(view, original)
     if stack is None:
         return []
-    changes = plan_deploy(view, prepared, vault, note=f"commit {found.commit[:12]}").changes
+    changes = plan_deploy(view, prepared, vault, note=f"commit {fetched.commit[:12]}").changes
     revised = next((change.object for change in changes if isinstance(change.object, Stack)), stack)
     others = [change for change in changes if not isinstance(change.object, Stack)]
-    return [*others, Put(replace(revised, commit=found.commit, trouble="", hosts=found.hosts))]
+    return [*others, Put(replace(revised, commit=fetched.commit, trouble="", hosts=fetched.hosts))]

@@ -20,25 +20,25 @@ STACK_DEPLOY_NOTE = "stack deploy"  # note on revisions that use the old interpr
 
 def keep_legacy_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
     """Return `prepared` with unchanged services in their legacy interpretation. Raises Conflict, InvalidArgument."""
-    name, wanted = prepared.name, prepared.deployment
+    name, deployment = prepared.name, prepared.deployment
     stack = find_stack(view, name)
-    present = (
+    current = (
         stack.current_revision.project.get("services", {})
         if stack and stack.current_revision.note != STACK_DEPLOY_NOTE
         else {}
     )
-    same = {
+    unchanged = {
         key: old
-        for key, old in wanted.before.items()
-        if key in present and _comparable_service(old) == _comparable_service(present[key])
+        for key, old in deployment.before.items()
+        if key in current and _comparable_service(old) == _comparable_service(current[key])
     }
-    if not same or prepared.found.faults:
+    if not unchanged or prepared.found.faults:
         return prepared
-    services = wanted.project["services"]
-    wanted = replace(wanted, project={**wanted.project, "services": {**services, **same}}, before={})
-    prepared = prepare_deployment(name, wanted)._replace(spared=prepared.spared)
-    told = "kept as an earlier release read them, until they change in the file"
-    prepared.found.notes.append(f"services {', '.join(sorted(same))}: {told}")
+    services = deployment.project["services"]
+    deployment = replace(deployment, project={**deployment.project, "services": {**services, **unchanged}}, before={})
+    prepared = prepare_deployment(name, deployment)._replace(spared=prepared.spared)
+    note = "kept as an earlier release read them, until they change in the file"
+    prepared.found.notes.append(f"services {', '.join(sorted(unchanged))}: {note}")
     return prepared
 
 

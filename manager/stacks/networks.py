@@ -22,32 +22,33 @@ from manager.validation.network import check_network
 def plan_network(view: View, key: str, request: dict[str, Any], id: str, keep: bool) -> ObjectPlan:
     """Plan one network. `request` is the body of POST /networks/create, and `id` is used if the network is new.
 
-    Raises Fault if the network exists with different settings and `keep` is false, and any error from `check_network`.
+    Raises ComposeError if the network belongs to another stack, or exists with different settings and `keep` is false. Also
+    raises any error from `check_network`.
     """
     spec = replace(parse_object(request, NetworkSpec), scope="swarm")
     step = PlanStep(kind="network", name=spec.name, key=f"networks.{key}", action="keep")
     check_stack_prefix(view, Network, spec.name)
-    known = next(iter(view.find(Network, "name", spec.name.lower())), None)
-    if known is None:
+    existing = next(iter(view.find(Network, "name", spec.name.lower())), None)
+    if existing is None:
         check_network(view, spec)
         return ObjectPlan(replace(step, action="create"), (Put(Network(id=id, spec=spec)),))
-    stack, owner = (labels.get(STACK_LABEL, "") for labels in (spec.labels, known.spec.labels))
+    stack, owner = (labels.get(STACK_LABEL, "") for labels in (spec.labels, existing.spec.labels))
     if owner not in ("", stack) and spec.name.startswith(f"{stack}_"):
         raise ComposeError(
             f"networks.{key}", f"network {spec.name} is stack {owner}'s: remove it, or give yours another name"
         )
-    if not keep and (changed := diff_structs(_comparable_settings(known.spec), _comparable_settings(spec))):
-        told = ", ".join(f"{field.name} {field.old or 'none'} → {field.new or 'none'}" for field in changed)
+    if not keep and (changed := diff_structs(_comparable_settings(existing.spec), _comparable_settings(spec))):
+        summary = ", ".join(f"{field.name} {field.old or 'none'} → {field.new or 'none'}" for field in changed)
         raise ComposeError(
             f"networks.{key}",
-            f"network {spec.name} is there with other settings ({told}), which cannot change while services are on it: "
+            f"network {spec.name} is there with other settings ({summary}), which cannot change while services are on it: "
             "give it another name, or take the stack down first",
         )
-    labels = diff_structs(NetworkSpec(name="", labels=known.spec.labels), NetworkSpec(name="", labels=spec.labels))
-    if not labels and not known.pending_delete:
+    labels = diff_structs(NetworkSpec(name="", labels=existing.spec.labels), NetworkSpec(name="", labels=spec.labels))
+    if not labels and not existing.pending_delete:
         return ObjectPlan(step)
-    kept = replace(known, spec=replace(known.spec, labels=spec.labels), pending_delete=False)
-    return ObjectPlan(replace(step, action="update", fields=labels), (Put(kept),))
+    updated = replace(existing, spec=replace(existing.spec, labels=spec.labels), pending_delete=False)
+    return ObjectPlan(replace(step, action="update", fields=labels), (Put(updated),))
 
 
 def _comparable_settings(spec: NetworkSpec) -> NetworkSpec:

@@ -26,8 +26,8 @@ class OverlayView:
 
     def delete(self, object: StoredObject) -> None:
         table = self._table(type(object))
-        if (known := table.objects.get(object.id)) is not None:
-            table.set(known, None)
+        if (existing := table.objects.get(object.id)) is not None:
+            table.set(existing, None)
         self._shadowed_ids[type(object)].add(object.id)
 
     @property
@@ -41,19 +41,19 @@ class OverlayView:
     def get(self, kind: type[T], id: str) -> T | None:
         if id not in self._shadowed_ids.get(kind, ()):
             return self._base.get(kind, id)
-        found: T | None = self._tables[kind].objects.get(id)
-        return found
+        result: T | None = self._tables[kind].objects.get(id)
+        return result
 
     def all(self, kind: type[T]) -> Sequence[T]:
-        found: list[T] = [*self._without_shadowed(kind, self._base.all(kind)), *self._overlay_objects(kind)]
-        return found
+        objects: list[T] = [*self._without_shadowed(kind, self._base.all(kind)), *self._overlay_objects(kind)]
+        return objects
 
     def find(self, kind: type[T], index: str, key: str) -> Sequence[T]:
         table: Any = self._tables.get(kind)
         if table is None:
             return self._base.find(kind, index, key)
-        found: list[T] = [*self._without_shadowed(kind, self._base.find(kind, index, key)), *table.find(index, key)]
-        return found
+        objects: list[T] = [*self._without_shadowed(kind, self._base.find(kind, index, key)), *table.find(index, key)]
+        return objects
 
     def latest(self, kind: type[T], index: str, key: str) -> Iterator[T]:
         return reversed(self.find(kind, index, key))
@@ -66,8 +66,8 @@ class OverlayView:
         return len(self.find(kind, index, key))
 
     def sizes(self, kind: type[T], index: str) -> Mapping[str, int]:
-        own = self._tables[kind].sizes(index) if kind in self._tables else {}
-        keys = {**self._base.sizes(kind, index), **own}
+        overlay = self._tables[kind].sizes(index) if kind in self._tables else {}
+        keys = {**self._base.sizes(kind, index), **overlay}
         return {key: size for key in keys if (size := len(self.find(kind, index, key)))}
 
     def _table(self, kind: type) -> Table:
@@ -78,6 +78,6 @@ class OverlayView:
     def _overlay_objects(self, kind: type) -> list[Any]:
         return [*self._tables[kind].objects.values()] if kind in self._tables else []
 
-    def _without_shadowed(self, kind: type, found: Iterable[Any]) -> list[Any]:
+    def _without_shadowed(self, kind: type, objects: Iterable[Any]) -> list[Any]:
         hidden = self._shadowed_ids.get(kind, ())
-        return [object for object in found if object.id not in hidden]
+        return [object for object in objects if object.id not in hidden]

@@ -25,67 +25,69 @@ def select_services(view: View, prepared: PreparedDeployment) -> PreparedDeploym
     Raises InvalidArgument for an unknown service, and Conflict if the stack exists but has no revision that records its other
     services.
     """
-    name, wanted, found, specs, *_ = prepared
-    if missing := [key for key in wanted.only if key not in wanted.project["services"]]:
+    name, deployment, translated, specs, *_ = prepared
+    if missing := [key for key in deployment.only if key not in deployment.project["services"]]:
         raise InvalidArgument(f"the project has no service {missing[0]}")
-    if wanted.project["services"].keys() <= {*wanted.only}:
+    if deployment.project["services"].keys() <= {*deployment.only}:
         return prepared
     stack = find_stack(view, name)
     if view.find(Service, "stack", name) and not (stack and stack.revisions):
         raise Conflict(f"stack {name} has no revisions: deploy it once without naming services, then name some")
-    services = _select_keys(wanted.project["services"], wanted.only)
+    services = _select_keys(deployment.project["services"], deployment.only)
     used = {section: _referenced_names(services.values(), section) for section in _RESOURCE_SECTIONS}
-    project = {section: _select_keys(wanted.project.get(section, {}), used[section]) for section in _RESOURCE_SECTIONS}
-    wanted = replace(
-        wanted,
+    project = {
+        section: _select_keys(deployment.project.get(section, {}), used[section]) for section in _RESOURCE_SECTIONS
+    }
+    deployment = replace(
+        deployment,
         project={**project, "services": services},
-        images=_select_keys(wanted.images, services),
-        contents=_select_keys(wanted.contents, _content_keys(project)),
+        images=_select_keys(deployment.images, services),
+        contents=_select_keys(deployment.contents, _content_keys(project)),
     )
-    found = found._replace(
-        networks=_select_keys(found.networks, used["networks"]),
-        secrets=_select_keys(found.secrets, used["secrets"]),
-        configs=_select_keys(found.configs, used["configs"]),
+    translated = translated._replace(
+        networks=_select_keys(translated.networks, used["networks"]),
+        secrets=_select_keys(translated.secrets, used["secrets"]),
+        configs=_select_keys(translated.configs, used["configs"]),
     )
-    return prepared._replace(deployment=wanted, found=found, services=_select_keys(specs, services))
+    return prepared._replace(deployment=deployment, found=translated, services=_select_keys(specs, services))
 
 
 def keep_inactive_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
     """Protect existing services from removal if they are still in the compose files but not in an active profile."""
     names = StackContext(prepared.name, {})
     inactive = {names.scoped_name(key) for key in prepared.deployment.inactive}
-    there = {service.spec.name for service in view.find(Service, "stack", prepared.name)}
-    return prepared._replace(spared={*prepared.spared, *(inactive & there)})
+    existing = {service.spec.name for service in view.find(Service, "stack", prepared.name)}
+    return prepared._replace(spared={*prepared.spared, *(inactive & existing)})
 
 
-def merge_with_current_revision(view: View, stack: Stack, part: Deployment, vault: Vault) -> Deployment:
+def merge_with_current_revision(view: View, stack: Stack, partial: Deployment, vault: Vault) -> Deployment:
     """Merge a partial deployment with the rest of the current revision, to form the next revision."""
-    before, names = (
-        deployment_from_revision(stack, stack.current_revision, vault, part.by),
+    current, names = (
+        deployment_from_revision(stack, stack.current_revision, vault, partial.by),
         StackContext(stack.spec.name, {}),
     )
-    there = {service.spec.name for service in view.find(Service, "stack", stack.spec.name)}
-    services = before.project.get("services", {}).items()
-    new, left = part.project["services"], {*part.inactive}
+    existing = {service.spec.name for service in view.find(Service, "stack", stack.spec.name)}
+    services = current.project.get("services", {}).items()
+    new, inactive = partial.project["services"], {*partial.inactive}
     others = {
-        key: one
-        for key, one in services
-        if key not in new and (part.only or key in left) and names.scoped_name(key) in there
+        key: definition
+        for key, definition in services
+        if key not in new and (partial.only or key in inactive) and names.scoped_name(key) in existing
     }
     project = {"services": {**others, **new}}
     for section in _RESOURCE_SECTIONS:
-        kept = _select_keys(before.project.get(section, {}), _referenced_names(others.values(), section))
-        project[section] = {**kept, **part.project.get(section, {})}
+        retained = _select_keys(current.project.get(section, {}), _referenced_names(others.values(), section))
+        project[section] = {**retained, **partial.project.get(section, {})}
     return replace(
-        part,
+        partial,
         project=project,
-        images={**_select_keys(before.images, others), **part.images},
-        contents=_select_keys({**before.contents, **part.contents}, _content_keys(project)),
+        images={**_select_keys(current.images, others), **partial.images},
+        contents=_select_keys({**current.contents, **partial.contents}, _content_keys(project)),
     )
 
 
-def _select_keys(given: Mapping[str, Any], names: Collection[str]) -> dict[str, Any]:
-    return {name: value for name, value in given.items() if name in names}
+def _select_keys(mapping: Mapping[str, Any], names: Collection[str]) -> dict[str, Any]:
+    return {name: value for name, value in mapping.items() if name in names}
 
 
 def _content_keys(project: Mapping[str, Mapping[str, Any]]) -> set[str]:
@@ -95,9 +97,9 @@ def _content_keys(project: Mapping[str, Mapping[str, Any]]) -> set[str]:
 
 def _referenced_names(services: Iterable[dict[str, Any]], section: str) -> set[str]:
     """Return the names that the services reference in a section of the project."""
-    found = set()
+    names = set()
     for service in services:
         default = ("default",) if section == "networks" and not local_network_mode(service) else ()
         for entry in service.get(section) or default:
-            found.add(str(entry.get("source", "") if isinstance(entry, dict) else entry).partition(":")[0])
-    return found
+            names.add(str(entry.get("source", "") if isinstance(entry, dict) else entry).partition(":")[0])
+    return names

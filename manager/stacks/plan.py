@@ -44,5 +44,5 @@ class DeployRejected(InvalidArgument):
     """Reports all errors found in a project."""
 
     def __init__(self, faults: Sequence[ComposeError]) -> None:
-        super().__init__("\n".join(fault.message for fault in faults))
+        super().__init__("\n".join(error.message for error in faults))
         self.errors = faults

@@ -20,7 +20,7 @@ _NEW_SERVICE_FIELDS = ("image", "deploy.replicas", "deploy.update_config.canary"
 def describe_new_service(spec: ServiceSpec, fields: Iterable[FieldChange]) -> list[FieldChange]:
     """Summarize a new service. Environment variables are listed by name only, because their values may be secret."""
     container = spec.task_template.container_spec or ContainerSpec()
-    pieces = {
+    sections = {
         _WEB_FIELD: _route_urls(spec),
         "deploy.autoscale": [f"{spec.autoscale.min} to {spec.autoscale.max} tasks"] if spec.autoscale else [],
         "x-shoal.schedule": [f"{spec.schedule.cron} ({spec.schedule.timezone or 'UTC'})"] if spec.schedule else [],
@@ -30,8 +30,8 @@ def describe_new_service(spec: ServiceSpec, fields: Iterable[FieldChange]) -> li
         "secrets": [secret.secret_name for secret in container.secrets],
         "configs": [config.config_name for config in container.configs],
     }
-    told = [FieldChange(name=name, new=", ".join(texts)) for name, texts in pieces.items() if texts]
-    return [*(field for field in fields if field.name in _NEW_SERVICE_FIELDS), *told]
+    summaries = [FieldChange(name=name, new=", ".join(texts)) for name, texts in sections.items() if texts]
+    return [*(field for field in fields if field.name in _NEW_SERVICE_FIELDS), *summaries]
 
 
 def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterable[FieldChange]) -> list[FieldChange]:
@@ -39,20 +39,20 @@ def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterabl
         {_WEB_FIELD: ", ".join(_route_urls(spec)), "ports": ", ".join(_format_ports(spec)), **_format_mounts(spec)}
         for spec in (old, new)
     )
-    pieces = [FieldChange(name=name, old=text, new=after.get(name, "")) for name, text in before.items()]
-    pieces += [FieldChange(name=name, new=text) for name, text in after.items() if name not in before]
-    changed = [piece for piece in pieces if piece.old != piece.new]
-    told = tuple(f"{piece.name}." for piece in changed)
-    return [*(field for field in fields if not field.name.startswith(told)), *changed]
+    diffs = [FieldChange(name=name, old=text, new=after.get(name, "")) for name, text in before.items()]
+    diffs += [FieldChange(name=name, new=text) for name, text in after.items() if name not in before]
+    changed = [diff for diff in diffs if diff.old != diff.new]
+    prefixes = tuple(f"{diff.name}." for diff in changed)
+    return [*(field for field in fields if not field.name.startswith(prefixes)), *changed]
 
 
 def describe_registry_credentials(view: View, old: Service | None, new: Service) -> list[FieldChange]:
     """List the cluster registry credentials that the service starts to use, and any failing ones that it uses."""
-    had = cluster_credentials.credentials_for_service(view, old) if old else []
-    news = [one for one in cluster_credentials.credentials_for_service(view, new) if one.trouble or one not in had]
+    previous = cluster_credentials.credentials_for_service(view, old) if old else []
+    notable = [a for a in cluster_credentials.credentials_for_service(view, new) if a.trouble or a not in previous]
     return (
-        [FieldChange(name="registry account", new=", ".join(map(cluster_credentials.describe_credentials, news)))]
-        if news
+        [FieldChange(name="registry account", new=", ".join(map(cluster_credentials.describe_credentials, notable)))]
+        if notable
         else []
     )
 
@@ -64,7 +64,7 @@ def collapse_volume_fields(names: Iterable[str]) -> list[str]:
 
 
 def _route_urls(spec: ServiceSpec) -> list[str]:
-    return [address.url for address in all_routes(spec)]
+    return [route.url for route in all_routes(spec)]
 
 
 def _format_ports(spec: ServiceSpec) -> list[str]:
@@ -72,8 +72,8 @@ def _format_ports(spec: ServiceSpec) -> list[str]:
 
 
 def _format_port(port: PortConfig) -> str:
-    outside = ":".join(filter(None, (port.host_ip, str(port.published_port or ""))))
-    text = f"{outside}:{port.target_port}" if outside else str(port.target_port)
+    published = ":".join(filter(None, (port.host_ip, str(port.published_port or ""))))
+    text = f"{published}:{port.target_port}" if published else str(port.target_port)
     protocol = "" if port.protocol == "tcp" else f"/{port.protocol}"
     return f"{text}{protocol}{' (host)' if port.publish_mode == 'host' and not port.host_ip else ''}"
 

@@ -45,74 +45,78 @@ def plan_deploy(
     if prepared.deployment.only and not prepared.found.faults:
         prepared = select_services(view, prepared)
     prepared = keep_inactive_services(view, prepared)
-    name, wanted, found, *_ = prepared
-    work = _DeployPlanner(view, prepared, vault, ids)
-    if work.errors:
-        raise DeployRejected(work.errors)
+    name, deployment, translated, *_ = prepared
+    planner = _DeployPlanner(view, prepared, vault, ids)
+    if planner.errors:
+        raise DeployRejected(planner.errors)
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
-    note = note or (STACK_DEPLOY_NOTE if wanted.keep_networks else "")
-    partly = wanted.only or wanted.inactive
+    note = note or (STACK_DEPLOY_NOTE if deployment.keep_networks else "")
+    is_partial = deployment.only or deployment.inactive
     revised = append_revision(
-        view, stack, merge_with_current_revision(view, stack, wanted, vault) if partly else wanted, vault, note
+        view,
+        stack,
+        merge_with_current_revision(view, stack, deployment, vault) if is_partial else deployment,
+        vault,
+        note,
     )
-    notes = [*wanted.notes, *found.notes, *volume_warnings.placement_warnings(view, prepared.services)]
+    notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += [
         f"service {key}: {text}"
         for key, spec in prepared.services.items()
         for text in traefik_label_warnings(view, spec)
     ]
-    if older := find_outdated_manager(view, CONTAINER_EXTENSIONS[0]):
-        notes = [*notes, f"manager {older} is of an earlier release, which knows no revisions: none is kept"]
+    if outdated := find_outdated_manager(view, CONTAINER_EXTENSIONS[0]):
+        notes = [*notes, f"manager {outdated} is of an earlier release, which knows no revisions: none is kept"]
         revised = stack
     if revised is not stack:
-        work.changes.append(Put(revised))
-    changed = any(step.action != "keep" or step.restarts for step in work.steps)
-    steps = [*plan_new_volumes(view, prepared), *work.steps]
+        planner.changes.append(Put(revised))
+    changed = any(step.action != "keep" or step.restarts for step in planner.steps)
+    steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = Plan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
-    return PlannedDeploy(plan, work.changes)
+    return PlannedDeploy(plan, planner.changes)
 
 
 class _DeployPlanner:
     """Plans each object in turn, validating it against the state that the earlier changes produce."""
 
     def __init__(self, view: View, prepared: PreparedDeployment, vault: Vault, ids: Callable[[], str]) -> None:
-        name, wanted, found, services, spared = prepared
+        name, deployment, translated, services, spared = prepared
         self.changes: list[Change] = []
         self.steps: list[PlanStep] = []
-        self.errors = [*found.faults]
-        self._stack_name, self._deployment, self._vault, self._new_id = name, wanted, vault, ids
+        self.errors = [*translated.faults]
+        self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
         self._view, self._planned_view = view, OverlayView(view)
-        for key, request in found.networks.items():
+        for key, request in translated.networks.items():
             self._plan_object(
-                f"networks.{key}", plan_network, self._planned_view, key, request, ids(), wanted.keep_networks
+                f"networks.{key}", plan_network, self._planned_view, key, request, ids(), deployment.keep_networks
             )
-        for section, requests in (("secrets", found.secrets), ("configs", found.configs)):
+        for section, requests in (("secrets", translated.secrets), ("configs", translated.configs)):
             for key, request in requests.items():
                 self._plan_secret_or_config(section, key, request)
         self._plan_services(services, spared)
-        if wanted.only or spared:
+        if deployment.only or spared:
             return
-        self._remove_orphans(Network, found.networks.values())
-        self._remove_orphans(Secret, found.secrets.values())
-        self._remove_orphans(Config, found.configs.values())
+        self._remove_orphans(Network, translated.networks.values())
+        self._remove_orphans(Secret, translated.secrets.values())
+        self._remove_orphans(Config, translated.configs.values())
 
-    def _plan_object(self, where: str, make: Callable[..., ObjectPlan], *given: Any) -> None:
-        """Plan one object with `make`. Record a failure as an error at location `where` in the compose file."""
+    def _plan_object(self, location: str, make: Callable[..., ObjectPlan], *args: Any) -> None:
+        """Plan one object with `make`. Record a failure as an error at location `location` in the compose file."""
         try:
-            part = make(*given)
+            plan = make(*args)
         except (NotFound, MissingReference) as error:
             if not self.errors:  # otherwise it may be caused by an earlier error
-                self.errors.append(error if isinstance(error, ComposeError) else ComposeError(where, error.message))
-        except ComposeError as fault:
-            self.errors.append(fault)
+                self.errors.append(error if isinstance(error, ComposeError) else ComposeError(location, error.message))
+        except ComposeError as invalid:
+            self.errors.append(invalid)
         except ShoalError as error:
-            self.errors.append(ComposeError(where, error.message))
+            self.errors.append(ComposeError(location, error.message))
         else:
-            self._add_object_plan(part)
+            self._add_object_plan(plan)
 
-    def _add_object_plan(self, part: ObjectPlan) -> None:
-        self.steps.append(part.step)
-        for change in part.changes:
+    def _add_object_plan(self, plan: ObjectPlan) -> None:
+        self.steps.append(plan.step)
+        for change in plan.changes:
             self.changes.append(change)
             if isinstance(change, Delete):
                 self._planned_view.delete(change.object)
@@ -121,10 +125,10 @@ class _DeployPlanner:
                 self._planned_view.put(_without_allocated_ports(object) if isinstance(object, Service) else object)
 
     def _plan_secret_or_config(self, section: str, key: str, request: dict[str, Any]) -> None:
-        where = f"{section}.{key}"
-        data = self._deployment.contents.get(where, b"")
+        location = f"{section}.{key}"
+        data = self._deployment.contents.get(location, b"")
         self._plan_object(
-            where,
+            location,
             plan_secret_or_config,
             self._planned_view,
             file_kinds(self._vault)[section],
@@ -135,43 +139,43 @@ class _DeployPlanner:
             self._new_id(),
         )
 
-    def _plan_services(self, wanted: dict[str, ServiceSpec], spared: Collection[str]) -> None:
-        present = {
+    def _plan_services(self, specs: dict[str, ServiceSpec], spared: Collection[str]) -> None:
+        current = {
             service.spec.name.lower(): service for service in self._view.find(Service, "stack", self._stack_name)
         }
-        names = {spec.name.lower() for spec in wanted.values()}
-        for name, service in present.items():
+        names = {spec.name.lower() for spec in specs.values()}
+        for name, service in current.items():
             if name in names:
                 self._planned_view.put(_without_ports(service))  # a service may take over a port that another releases
             elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
                 step = PlanStep(kind="service", name=service.spec.name, action="remove")
                 self._add_object_plan(ObjectPlan(step, tuple(service_removal_changes(self._view, service))))
-        for key, spec in wanted.items():
+        for key, spec in specs.items():
             name = spec.name.lower()
-            known = present.get(name) or next(iter(self._view.find(Service, "name", name)), None)
+            existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
             image = self._deployment.images.get(key, PinnedImage())
-            wish = DesiredService(
+            desired = DesiredService(
                 key, spec, image, self._deployment.accounts.get(key, ""), self._deployment.renew_volumes
             )
-            if known:
-                self._planned_view.put(known)
+            if existing:
+                self._planned_view.put(existing)
             self._plan_object(
                 f"services.{key}",
                 plan_service,
                 self._planned_view,
-                wish,
+                desired,
                 self._stack_name,
-                known,
+                existing,
                 self._vault,
                 self._new_id,
             )
 
-    def _remove_orphans(self, kind: type[Any], wanted: Iterable[dict[str, Any]]) -> None:
+    def _remove_orphans(self, kind: type[Any], requests: Iterable[dict[str, Any]]) -> None:
         """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""
-        names = {request["Name"].lower() for request in wanted}
+        names = {request["Name"].lower() for request in requests}
         for object in self._view.all(kind):
-            ours = object.spec.labels.get(STACK_LABEL) == self._stack_name and not object.pending_delete
-            if ours and object.spec.name.lower() not in names:
+            owned = object.spec.labels.get(STACK_LABEL) == self._stack_name and not object.pending_delete
+            if owned and object.spec.name.lower() not in names:
                 step = PlanStep(kind=kind.__name__.lower(), name=object.spec.name, action="remove")
                 self._add_object_plan(ObjectPlan(step, (Put(replace(object, pending_delete=True)),)))
 

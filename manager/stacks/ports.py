@@ -16,11 +16,11 @@ from manager.store.base import Put, View
 
 def check_port_conflicts(view: View, deploy: PlannedDeploy, node_id: str, held: Mapping[str, str]) -> PlannedDeploy:
     """Add a note to the plan for each port conflict. Raises DeployRejected if no other node could route to the service."""
-    faults = [*_port_conflicts(view, deploy, node_id, held)]
-    if faults and has_single_live_node(view):
-        raise DeployRejected(faults)
-    notes = [*deploy.plan.notes, *(fault.message for fault in faults)]
-    return deploy._replace(plan=replace(deploy.plan, notes=notes)) if faults else deploy
+    errors = [*_port_conflicts(view, deploy, node_id, held)]
+    if errors and has_single_live_node(view):
+        raise DeployRejected(errors)
+    notes = [*deploy.plan.notes, *(error.message for error in errors)]
+    return deploy._replace(plan=replace(deploy.plan, notes=notes)) if errors else deploy
 
 
 def _port_conflicts(view: View, deploy: PlannedDeploy, node_id: str, held: Mapping[str, str]) -> Iterator[ComposeError]:
@@ -30,5 +30,5 @@ def _port_conflicts(view: View, deploy: PlannedDeploy, node_id: str, held: Mappi
         if node is None or not isinstance(change, Put) or not isinstance(service, Service):
             continue
         ports = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()
-        for port, who in find_port_conflicts(view, ports, held):
-            yield ComposeError(f"{keys[service.spec.name]}.ports", describe_port_conflict(view, node, [port], who))
+        for port, holder in find_port_conflicts(view, ports, held):
+            yield ComposeError(f"{keys[service.spec.name]}.ports", describe_port_conflict(view, node, [port], holder))

@@ -18,8 +18,8 @@ def start_service(view: View, service: Service, ids: IdGenerator) -> Sequence[Pu
     if service.stopped:
         return (Put(replace(service, stopped=False, cleared=(0, 0))),)
     if is_job(service):
-        over = not any(map(should_run, view.find(Task, "service", service.id)))
-        return (Put(advance_job_iteration(view, service, service)),) if over and not service.spec.schedule else ()
+        finished = not any(map(should_run, view.find(Task, "service", service.id)))
+        return (Put(advance_job_iteration(view, service, service)),) if finished and not service.spec.schedule else ()
     tasks = finished_tasks(view, service)
     return rerun_tasks(view, service, tasks, ids) if tasks else ()
 

@@ -17,29 +17,29 @@ from manager.store.base import View
 
 def find_stack(view: View, name: str) -> Stack | None:
     """Return the stack named `name`, if any. Raises Conflict if an existing name differs from it only in case."""
-    found = next(iter(view.find(Stack, "name", name.lower())), None)
-    if found is not None and found.spec.name != name:
-        raise Conflict(f"stack {found.spec.name} is there: choose a name that differs in more than case from it")
-    return found
+    stack = next(iter(view.find(Stack, "name", name.lower())), None)
+    if stack is not None and stack.spec.name != name:
+        raise Conflict(f"stack {stack.spec.name} is there: choose a name that differs in more than case from it")
+    return stack
 
 
-def append_revision(view: View, stack: Stack, wanted: Deployment, vault: Vault, note: str) -> Stack:
+def append_revision(view: View, stack: Stack, deployment: Deployment, vault: Vault, note: str) -> Stack:
     """Return `stack` with the deployment appended as a new revision, or `stack` itself if the current revision is identical."""
-    present = stack.current_revision
-    keys = {place: content_hmac(vault.key, stack, data) for place, data in wanted.contents.items()}
-    images = {name: _pinned_image(present, wanted, name) for name in wanted.project.get("services", {})}
+    current = stack.current_revision
+    keys = {path: content_hmac(vault.key, stack, data) for path, data in deployment.contents.items()}
+    images = {name: _pinned_image(current, deployment, name) for name in deployment.project.get("services", {})}
     revision = Revision(
-        number=present.number + 1,
-        project=wanted.project,
+        number=current.number + 1,
+        project=deployment.project,
         images={name: image for name, image in images.items() if image.digest},
         contents=keys,
-        by=wanted.by,
+        by=deployment.by,
         at=view.now,
         note=note,
     )
-    if present.number and _without_metadata(present) == _without_metadata(revision):
+    if current.number and _without_metadata(current) == _without_metadata(revision):
         return stack
-    new = {key: wanted.contents[place] for place, key in keys.items() if key not in stack.contents}
+    new = {key: deployment.contents[path] for path, key in keys.items() if key not in stack.contents}
     contents = {**stack.contents, **{key: vault.seal(content_seal_id(stack, key), data) for key, data in new.items()}}
     return _trim_history(replace(stack, revisions=[*stack.revisions, revision][-MAX_REVISIONS:], contents=contents))
 
@@ -56,19 +56,18 @@ def _trim_history(stack: Stack) -> Stack:
 
 def get_revision(stack: Stack, number: int) -> Revision:
     """Return a retained revision by number. Raises NotFound."""
-    found = next((revision for revision in stack.revisions if revision.number == number), None)
-    if found is None:
-        kept = ", ".join(str(revision.number) for revision in stack.revisions)
-        which = f"revision {number}" if number else "earlier revision"
-        raise NotFound(f"stack {stack.spec.name} has no {which}: kept are {kept}", ("stack", stack.id))
-    return found
+    match = next((revision for revision in stack.revisions if revision.number == number), None)
+    if match is None:
+        retained = ", ".join(str(revision.number) for revision in stack.revisions)
+        label = f"revision {number}" if number else "earlier revision"
+        raise NotFound(f"stack {stack.spec.name} has no {label}: kept are {retained}", ("stack", stack.id))
+    return match
 
 
 def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by: str) -> Deployment:
     """Return the deployment that recreates a revision."""
     contents: Mapping[str, bytes] = {
-        place: vault.unseal(content_seal_id(stack, key), stack.contents[key])
-        for place, key in revision.contents.items()
+        path: vault.unseal(content_seal_id(stack, key), stack.contents[key]) for path, key in revision.contents.items()
     }
     return Deployment(
         project=revision.project, images=revision.images, contents=dict(contents), by=by, keep_networks=True
@@ -77,18 +76,18 @@ def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by:
 
 def untracked_services(view: View, stack: Stack) -> set[str]:
     """Return the names of the stack's services that are not in its current revision, because another client created them."""
-    known = {f"{stack.spec.name}_{key}" for key in stack.current_revision.project.get("services", {})}
-    return {service.spec.name for service in view.find(Service, "stack", stack.spec.name)} - known
+    tracked = {f"{stack.spec.name}_{key}" for key in stack.current_revision.project.get("services", {})}
+    return {service.spec.name for service in view.find(Service, "stack", stack.spec.name)} - tracked
 
 
 def _without_metadata(revision: Revision) -> Revision:
     return Revision(number=0, project=revision.project, images=revision.images, contents=revision.contents)
 
 
-def _pinned_image(present: Revision, wanted: Deployment, service: str) -> PinnedImage:
+def _pinned_image(current: Revision, deployment: Deployment, service: str) -> PinnedImage:
     """Return the service's pinned image. If no digest could be resolved and the image name is unchanged, reuse the previous pin."""
-    given = wanted.images.get(service, PinnedImage())
+    resolved = deployment.images.get(service, PinnedImage())
     before, after = (
-        project.get("services", {}).get(service, {}).get("image") for project in (present.project, wanted.project)
+        project.get("services", {}).get(service, {}).get("image") for project in (current.project, deployment.project)
     )
-    return present.images.get(service, given) if not given.digest and before == after else given
+    return current.images.get(service, resolved) if not resolved.digest and before == after else resolved

@@ -65,26 +65,26 @@ def plan_secret_or_config(
     check_stack_prefix(view, kind.of, spec.name)
     step = PlanStep(kind=kind.name, name=spec.name, key=f"{kind.name}s.{key}", action="keep")
     new = Put(kind.of(id=id, spec=kind.sealed(id, spec)))
-    known: SecretOrConfig | None = next(iter(view.find(kind.of, "name", spec.name.lower())), None)
-    if known is None:
+    existing: SecretOrConfig | None = next(iter(view.find(kind.of, "name", spec.name.lower())), None)
+    if existing is None:
         return ObjectPlan(replace(step, action="create"), (new,))
-    if kind.data(known) != data or known.spec.templating != spec.templating:
-        if known.spec.labels.get(STACK_LABEL) != stack:
+    if kind.data(existing) != data or existing.spec.templating != spec.templating:
+        if existing.spec.labels.get(STACK_LABEL) != stack:
             raise ComposeError(
                 f"{kind.name}s.{key}",
                 f"{kind.name} {spec.name} is there with other content, and is not this stack's: name another one, "
                 "or declare it as external",
             )
         changed = FieldChange(name="content", old="old content", new="new content")
-        return ObjectPlan(replace(step, action="update", fields=[changed]), (Put(mark_superseded(known)), new))
-    if known.spec.labels == spec.labels and not known.pending_delete:
+        return ObjectPlan(replace(step, action="update", fields=[changed]), (Put(mark_superseded(existing)), new))
+    if existing.spec.labels == spec.labels and not existing.pending_delete:
         return ObjectPlan(step)
-    fields = diff_structs(SecretSpec(labels=known.spec.labels), SecretSpec(labels=spec.labels))
-    kept = replace(known, spec=replace(known.spec, labels=spec.labels), pending_delete=False)
-    return ObjectPlan(replace(step, action="update", fields=fields), (Put(kept),))
+    fields = diff_structs(SecretSpec(labels=existing.spec.labels), SecretSpec(labels=spec.labels))
+    updated = replace(existing, spec=replace(existing.spec, labels=spec.labels), pending_delete=False)
+    return ObjectPlan(replace(step, action="update", fields=fields), (Put(updated),))
 
 
 def mark_superseded(file: Any) -> Any:
     """Rename an object to free its name for a replacement, and mark it for deletion when unused."""
-    room = _MAX_NAME_LENGTH - len(file.id) - 1
-    return replace(file, spec=replace(file.spec, name=f"{file.spec.name[:room]}.{file.id}"), pending_delete=True)
+    max_length = _MAX_NAME_LENGTH - len(file.id) - 1
+    return replace(file, spec=replace(file.spec, name=f"{file.spec.name[:max_length]}.{file.id}"), pending_delete=True)

@@ -69,20 +69,20 @@ class DesiredService(NamedTuple):
 
 
 def plan_service(
-    view: View, wish: DesiredService, stack: str, known: Service | None, vault: Vault, ids: IdGenerator
+    view: View, desired: DesiredService, stack: str, existing: Service | None, vault: Vault, ids: IdGenerator
 ) -> ObjectPlan:
-    """Plan one service. `known` is the existing service with that name, if any. Raises InvalidArgument, NotFound, Conflict."""
-    given = referenced_ids(known.spec) if known else ()
-    spec = _resolve_file_references(view_for_caller(view, caller.current(), given), wish, wish.spec)
-    _check_external_volumes(view, wish)
-    _check_driver_options(view, wish, known)
+    """Plan one service. `existing` is the existing service with that name, if any. Raises InvalidArgument, NotFound, Conflict."""
+    referenced = referenced_ids(existing.spec) if existing else ()
+    spec = _resolve_file_references(view_for_caller(view, caller.current(), referenced), desired, desired.spec)
+    _check_external_volumes(view, desired)
+    _check_driver_options(view, desired, existing)
     try:
-        spec = _pin_image(spec, wish.image, known)
+        spec = _pin_image(spec, desired.image, existing)
     except InvalidArgument as error:
-        raise ComposeError(f"services.{wish.key}.image", error.message) from None
-    step = PlanStep(kind="service", name=spec.name, key=f"services.{wish.key}", action="keep")
-    header = pull_credentials.normalize_auth_header(wish.account, spec)
-    if known is None:
+        raise ComposeError(f"services.{desired.key}.image", error.message) from None
+    step = PlanStep(kind="service", name=spec.name, key=f"services.{desired.key}", action="keep")
+    header = pull_credentials.normalize_auth_header(desired.account, spec)
+    if existing is None:
         id = ids()
         service = replace(
             admit_new_service(view, id, spec), account=pull_credentials.seal_service_credentials(vault, id, header)
@@ -90,48 +90,48 @@ def plan_service(
         fields = diff_service_specs(view, ServiceSpec(), service.spec)
         shown = [*describe_new_service(service.spec, fields), *describe_registry_credentials(view, None, service)]
         return ObjectPlan(replace(step, action="create", fields=fields, shown=shown), (Put(service),))
-    if known.spec.labels.get(STACK_LABEL) != stack:
+    if existing.spec.labels.get(STACK_LABEL) != stack:
         raise ComposeError(step.key, f"service {spec.name} is there already, and is not this stack's")
-    if known.pending_delete:
+    if existing.pending_delete:
         raise ComposeError(step.key, f"service {spec.name} is still being removed: try again in a moment")
-    forced = known.spec.task_template.force_update
-    renewed = {name: version for name, version in known.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
+    forced = existing.spec.task_template.force_update
+    renewed = {name: version for name, version in existing.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
     spec = replace(spec, labels=spec.labels | renewed, task_template=replace(spec.task_template, force_update=forced))
-    changed = admit_service_update(view, known, spec)
-    account, before = pull_credentials.credentials_after_update(vault, known, header)
-    stuck = is_update_paused(known) and not awaits_approval(known)
-    stopped = [FieldChange(name="state", old="stopped", new="running")] if known.stopped else []
-    if is_same_service_spec(_without_markers(known.spec), _without_markers(changed.spec)) and not stuck:
-        kept = replace(known if known.spec.labels == changed.spec.labels else changed, account=account)
+    updated = admit_service_update(view, existing, spec)
+    account, previous = pull_credentials.credentials_after_update(vault, existing, header)
+    stuck = is_update_paused(existing) and not awaits_approval(existing)
+    stopped = [FieldChange(name="state", old="stopped", new="running")] if existing.stopped else []
+    if is_same_service_spec(_without_markers(existing.spec), _without_markers(updated.spec)) and not stuck:
+        unchanged = replace(existing if existing.spec.labels == updated.spec.labels else updated, account=account)
         if stopped:
-            again = start_service(view, replace(kept, stopped=True), ids)
-            return ObjectPlan(replace(step, action="update", fields=stopped), tuple(again))
-        if COMPOSE_MODE_LABEL in known.spec.labels.keys() & spec.labels.keys() and (
-            tasks := finished_tasks(view, known)
+            changes = start_service(view, replace(unchanged, stopped=True), ids)
+            return ObjectPlan(replace(step, action="update", fields=stopped), tuple(changes))
+        if COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and (
+            tasks := finished_tasks(view, existing)
         ):
-            return ObjectPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, kept, tasks, ids))
-        return ObjectPlan(step, () if kept == known else (Put(kept),))
+            return ObjectPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, unchanged, tasks, ids))
+        return ObjectPlan(step, () if unchanged == existing else (Put(unchanged),))
     fields = [
-        *diff_service_specs(view, normalize_service_spec(known.spec), normalize_service_spec(changed.spec)),
+        *diff_service_specs(view, normalize_service_spec(existing.spec), normalize_service_spec(updated.spec)),
         *stopped,
     ]
-    if stuck and known.update_status:
+    if stuck and existing.update_status:
         fields.append(
-            FieldChange(name="update", old=summarize_update_failure(known.update_status.message), new="goes on")
+            FieldChange(name="update", old=summarize_update_failure(existing.update_status.message), new="goes on")
         )
     shown = [
-        *describe_changed_service(known.spec, changed.spec, fields),
-        *describe_registry_credentials(view, known, changed),
+        *describe_changed_service(existing.spec, updated.spec, fields),
+        *describe_registry_credentials(view, existing, updated),
     ]
     step = replace(step, action="update", fields=fields, shown=shown)
-    changed = replace(changed, account=account, previous_account=before)
-    step = _with_restarts(view, step, known, changed)
-    if wish.renews and step.restarts:
-        labels = {**changed.spec.labels, VOLUMES_RENEWED_LABEL: str(changed.spec_version.index)}
-        changed = replace(changed, spec=replace(changed.spec, labels=labels))
-    runs_again = COMPOSE_MODE_LABEL in known.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
-    tasks = finished_tasks(view, changed) if runs_again else []  # excludes tasks of earlier versions
-    return ObjectPlan(step, rerun_tasks(view, changed, tasks, ids) if tasks else (Put(changed),))
+    updated = replace(updated, account=account, previous_account=previous)
+    step = _with_restarts(view, step, existing, updated)
+    if desired.renews and step.restarts:
+        labels = {**updated.spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
+        updated = replace(updated, spec=replace(updated.spec, labels=labels))
+    reruns = COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
+    tasks = finished_tasks(view, updated) if reruns else []  # excludes tasks of earlier versions
+    return ObjectPlan(step, rerun_tasks(view, updated, tasks, ids) if tasks else (Put(updated),))
 
 
 def plan_service_update(view: View, old: Service, new: Service) -> PlanStep:
@@ -145,65 +145,65 @@ def _without_markers(spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, labels=labels, confined=False)
 
 
-def _resolve_file_references(view: View, wish: DesiredService, spec: ServiceSpec) -> ServiceSpec:
+def _resolve_file_references(view: View, desired: DesiredService, spec: ServiceSpec) -> ServiceSpec:
     """Return `spec` with the IDs of its secrets and configs filled in."""
     container = spec.task_template.container_spec or ContainerSpec()
-    secrets = [replace(r, secret_id=_resolve_id(view, Secret, r.secret_name, wish.key)) for r in container.secrets]
-    configs = [replace(r, config_id=_resolve_id(view, Config, r.config_name, wish.key)) for r in container.configs]
+    secrets = [replace(r, secret_id=_resolve_id(view, Secret, r.secret_name, desired.key)) for r in container.secrets]
+    configs = [replace(r, config_id=_resolve_id(view, Config, r.config_name, desired.key)) for r in container.configs]
     container = replace(container, secrets=secrets, configs=configs)
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))
 
 
 def _resolve_id(view: View, kind: type[Any], name: str, service: str) -> str:
-    found = next(iter(view.find(kind, "name", name.lower())), None)
-    if found is None:
-        what = kind.__name__.lower()
+    obj = next(iter(view.find(kind, "name", name.lower())), None)
+    if obj is None:
+        noun = kind.__name__.lower()
         raise MissingReference(
-            f"services.{service}.{what}s", f"{what} {name} is not there: create it by `shoal {what} create {name} FILE`"
+            f"services.{service}.{noun}s", f"{noun} {name} is not there: create it by `shoal {noun} create {name} FILE`"
         )
-    return str(found.id)
+    return str(obj.id)
 
 
-def _check_external_volumes(view: View, wish: DesiredService) -> None:
+def _check_external_volumes(view: View, desired: DesiredService) -> None:
     """Raise VolumeMismatch unless each external volume exists on a node where the service can run.
 
     Volumes of other users are skipped, because they are rejected later regardless of their location.
     """
-    template, asker = wish.spec.task_template, caller.current()
-    for name in (name for name in external_volumes(template) if caller_owns_name(view, asker, name)):
-        there = [node for node in view.all(Node) if ExternalVolumeFilter([name]).check(NodeLoad(node))]
-        if not any(node_allows(node, template) for node in there):
-            where = ", ".join(map(node_name, there))
-            told = f" where the service may run: it is on {where}" if there else ""
-            raise VolumeMismatch(f"services.{wish.key}.volumes", f'external volume "{name}" not found{told}')
+    template, user = desired.spec.task_template, caller.current()
+    for name in (name for name in external_volumes(template) if caller_owns_name(view, user, name)):
+        holders = [node for node in view.all(Node) if ExternalVolumeFilter([name]).check(NodeLoad(node))]
+        if not any(node_allows(node, template) for node in holders):
+            where = ", ".join(map(node_name, holders))
+            detail = f" where the service may run: it is on {where}" if holders else ""
+            raise VolumeMismatch(f"services.{desired.key}.volumes", f'external volume "{name}" not found{detail}')
 
 
-def _check_driver_options(view: View, wish: DesiredService, known: Service | None) -> None:
+def _check_driver_options(view: View, desired: DesiredService, existing: Service | None) -> None:
     """Raise VolumeMismatch if a volume exists with different driver options.
 
     The options cannot change, so nodes would reject the new tasks after the old ones have already stopped.
     """
-    template = wish.spec.task_template
-    before = volume_driver_options(known.spec.task_template) if known else {}
+    template = desired.spec.task_template
+    before = volume_driver_options(existing.spec.task_template) if existing else {}
     for name, options in volume_driver_options(template).items():
         if not options or before.get(name) == options:
             continue
         others = (node for node in view.all(Node) if _has_different_options(node, name, options_fingerprint(options)))
-        if there := [node_name(node) for node in others if node_allows(node, template)]:
+        if conflicts := [node_name(node) for node in others if node_allows(node, template)]:
             raise VolumeMismatch(
-                f"services.{wish.key}.volumes",
-                f"volume {name} is there with other driver_opts (on {', '.join(there)}), which cannot change: "
+                f"services.{desired.key}.volumes",
+                f"volume {name} is there with other driver_opts (on {', '.join(conflicts)}), which cannot change: "
                 f"give it another name, or remove it first, with what is in it (`shoal down`, `docker volume rm {name}`)",
             )
 
 
-def _has_different_options(node: Node, volume: str, wanted: str) -> bool:
-    """Return whether the node has the volume with driver options whose fingerprint differs from `wanted`."""
-    marks, there = node.description.volume_marks, node.description.volumes
-    return marks is not None and volume in (there or ()) and marks.get(volume, "") != wanted
+def _has_different_options(node: Node, volume: str, fingerprint: str) -> bool:
+    """Return whether the node has the volume with driver options whose fingerprint differs from `fingerprint`."""
+    marks, volumes = node.description.volume_marks, node.description.volumes
+    return marks is not None and volume in (volumes or ()) and marks.get(volume, "") != fingerprint
 
 
-def _pin_image(spec: ServiceSpec, image: PinnedImage, known: Service | None) -> ServiceSpec:
+def _pin_image(spec: ServiceSpec, image: PinnedImage, existing: Service | None) -> ServiceSpec:
     """Return `spec` with its image pinned to a digest. If none was resolved and the image name is unchanged, keep the previous pin."""
     template = spec.task_template
     container, placement = template.container_spec or ContainerSpec(), template.placement
@@ -213,7 +213,10 @@ def _pin_image(spec: ServiceSpec, image: PinnedImage, known: Service | None) -> 
         if image.platforms:
             placement = replace(placement or Placement(), platforms=image.platforms)
     elif (
-        known and "@" not in name and (before := known.spec.task_template).container_spec and _image_name(known) == name
+        existing
+        and "@" not in name
+        and (before := existing.spec.task_template).container_spec
+        and _image_name(existing) == name
     ):
         name = before.container_spec.image
         if before.placement and before.placement.platforms:
@@ -234,16 +237,16 @@ def _with_restarts(view: View, step: PlanStep, old: Service, new: Service) -> Pl
     if is_job(new):
         return step if new.spec.schedule else replace(step, restarts=tasks, why=["a changed job runs again"])
     before, after = (without_placement(service.spec.task_template) for service in (old, new))
-    why = [
+    causes = [
         field.name
         for field in diff_service_specs(view, ServiceSpec(task_template=before), ServiceSpec(task_template=after))
     ]
     if host_ports(old.spec) != host_ports(new.spec):
-        why.append("ports")
-    restarts = new.spec_version != old.spec_version and (not is_same_template(before, after) or "ports" in why)
-    first = new.spec.canary.tasks if new.trial and new.spec.canary else 0
+        causes.append("ports")
+    restarts = new.spec_version != old.spec_version and (not is_same_template(before, after) or "ports" in causes)
+    canaries = new.spec.canary.tasks if new.trial and new.spec.canary else 0
     return (
-        replace(step, restarts=tasks, first=first if first < tasks else 0, why=collapse_volume_fields(why))
+        replace(step, restarts=tasks, first=canaries if canaries < tasks else 0, why=collapse_volume_fields(causes))
         if restarts
         else step
     )

@@ -87,8 +87,8 @@ class FieldChange(Spec, frozen=True, kw_only=True):
 
 
 def diff_service_specs(view: View, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
-    found = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
-    return [field for field in found if field.name not in _HIDDEN_FIELDS]
+    changes = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
+    return [field for field in changes if field.name not in _HIDDEN_FIELDS]
 
 
 def diff_structs(old: msgspec.Struct, new: msgspec.Struct) -> list[FieldChange]:
@@ -114,16 +114,16 @@ def _diff_values(old: Any, new: Any) -> list[FieldChange]:
 
 
 def _field_change(path: str, old: str, new: str) -> FieldChange:
-    for id in (".SecretID", ".ConfigID"):
-        if path.endswith(id) and old and new:
-            return FieldChange(name=_compose_name(path.removesuffix(id)), old="old content", new="new content")
+    for suffix in (".SecretID", ".ConfigID"):
+        if path.endswith(suffix) and old and new:
+            return FieldChange(name=_compose_name(path.removesuffix(suffix)), old="old content", new="new content")
     return FieldChange(name=_compose_name(path), old=old, new=new)
 
 
 def _compose_name(path: str) -> str:
-    known = max((name for name in _COMPOSE_NAMES if path == name or path.startswith(f"{name}.")), key=len, default="")
-    if known:
-        return _COMPOSE_NAMES[known] + path[len(known) :]
+    prefix = max((name for name in _COMPOSE_NAMES if path == name or path.startswith(f"{name}.")), key=len, default="")
+    if prefix:
+        return _COMPOSE_NAMES[prefix] + path[len(prefix) :]
     return path.removeprefix(_CONTAINER_PREFIX).removeprefix(_TASK_PREFIX)
 
 
@@ -133,9 +133,9 @@ def _flatten(value: Any, path: str) -> Iterator[tuple[str, str]]:
         for key, item in value.items():
             yield from _flatten(item, f"{path}.{key}" if path else key)
     elif isinstance(value, list) and value and all(isinstance(item, dict) for item in value):
-        for number, item in enumerate(value):
-            known_by = next((str(item[key]) for key in _LIST_ENTRY_KEYS if key in item), str(number))
-            yield from _flatten(item, f"{path}.{known_by}")
+        for index, item in enumerate(value):
+            entry_key = next((str(item[key]) for key in _LIST_ENTRY_KEYS if key in item), str(index))
+            yield from _flatten(item, f"{path}.{entry_key}")
     elif path == f"{_CONTAINER_PREFIX}Env":
         for setting in value:
             name, _, text = setting.partition("=")

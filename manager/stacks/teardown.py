@@ -26,26 +26,26 @@ def plan_stack_removal(
     """Return the changes and plan steps that remove a stack. `volumes` also removes its volumes from all nodes. Raises NotFound."""
     services = [service for service in view.find(Service, "stack", name) if not service.pending_delete]
     changes = [change for service in services for change in service_removal_changes(view, service)]
-    gone = [PlanStep(kind="service", name=service.spec.name, action="remove") for service in services]
+    steps = [PlanStep(kind="service", name=service.spec.name, action="remove") for service in services]
     for kind in (Secret, Config, Network):
         for object in _stack_objects(view, kind, name):
             changes.append(Put(replace(object, pending_delete=True)))
-            gone.append(PlanStep(kind=kind.__name__.lower(), name=object.spec.name, action="remove"))
+            steps.append(PlanStep(kind=kind.__name__.lower(), name=object.spec.name, action="remove"))
     stack = find_stack(view, name)
     for volume in sorted(_removable_volumes(view, stack, services, name)) if volumes else ():
         changes += _request_volume_removal(view, volume, name, ids)
-        gone.append(PlanStep(kind="volume", name=volume, action="remove"))
+        steps.append(PlanStep(kind="volume", name=volume, action="remove"))
     if volumes and any(COMPOSE_MODE_LABEL in service.spec.labels for service in services):
         changes += _request_volume_removal(view, anonymous_volume_pattern(name), name, ids)
-    if not gone and stack is None:
+    if not steps and stack is None:
         raise NotFound(f"nothing found in stack: {name}", ("stack", name))
-    return [*changes, Delete(stack)] if stack else changes, gone
+    return [*changes, Delete(stack)] if stack else changes, steps
 
 
 def _request_volume_removal(view: View, volume: str, stack: str, ids: Callable[[], str]) -> list[Change]:
     """Return the change that requests a volume's removal from all nodes."""
-    known = view.find(Volume, "name", volume.lower())
-    return [] if known else [Put(Volume(id=ids(), spec=VolumeSpec(name=volume, labels={STACK_LABEL: stack})))]
+    existing = view.find(Volume, "name", volume.lower())
+    return [] if existing else [Put(Volume(id=ids(), spec=VolumeSpec(name=volume, labels={STACK_LABEL: stack})))]
 
 
 def _removable_volumes(view: View, stack: Stack | None, services: Iterable[Service], name: str) -> set[str]:
@@ -69,5 +69,5 @@ def _removable_volumes(view: View, stack: Stack | None, services: Iterable[Servi
 
 
 def _stack_objects(view: View, kind: type[Any], stack: str) -> list[Any]:
-    found = view.all(kind)
-    return [o for o in found if o.spec.labels.get(STACK_LABEL) == stack and not o.pending_delete]
+    objects = view.all(kind)
+    return [o for o in objects if o.spec.labels.get(STACK_LABEL) == stack and not o.pending_delete]

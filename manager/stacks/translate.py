@@ -25,7 +25,7 @@ class PreparedDeployment(NamedTuple):
 
 def prepare_deployment(name: str, deployment: Deployment) -> PreparedDeployment:
     """Translate a deployment. Raises InvalidArgument if a service spec cannot be parsed."""
-    found = translate_project(name, deployment.project)
+    project = translate_project(name, deployment.project)
     return PreparedDeployment(
-        name, deployment, found, {key: parse_object(s, ServiceSpec) for key, s in found.services.items()}
+        name, deployment, project, {key: parse_object(s, ServiceSpec) for key, s in project.services.items()}
     )

@@ -15,13 +15,13 @@ def placement_warnings(view: View, services: Mapping[str, ServiceSpec]) -> Itera
     nodes = [*view.all(Node)]
     if len(nodes) < 2:
         return
-    if held := {key: why for key, spec in services.items() if (why := _pin_reason(spec))}:
-        reasons = [*dict.fromkeys(held.values())]
+    if pinned := {key: reason for key, spec in services.items() if (reason := _pin_reason(spec))}:
+        reasons = [*dict.fromkeys(pinned.values())]
         more = f", and {len(reasons) - 1} more" if len(reasons) > 1 else ""
-        yield f"{_format_service_names(held)} run{'s' if len(held) == 1 else ''} on one node only: {reasons[0]}{more}"
-    if found := [key for key, spec in services.items() if _keeps_anonymous_volumes(spec) and _can_move(spec, nodes)]:
+        yield f"{_format_service_names(pinned)} run{'s' if len(pinned) == 1 else ''} on one node only: {reasons[0]}{more}"
+    if movable := [key for key, spec in services.items() if _keeps_anonymous_volumes(spec) and _can_move(spec, nodes)]:
         yield (
-            f"{_format_service_names(found)}: anonymous volumes stay on their node. "
+            f"{_format_service_names(movable)}: anonymous volumes stay on their node. "
             "A task that comes to another node begins with new ones"
         )
 

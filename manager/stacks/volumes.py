@@ -16,22 +16,22 @@ def stack_volume_names(specs: Iterable[ServiceSpec], stack: str) -> set[str]:
     """Return the names of the mounted volumes that are labeled as belonging to the stack."""
     containers = (spec.task_template.container_spec for spec in specs)
     mounts = [mount for container in containers if container for mount in container.mounts if mount.type == "volume"]
-    found = {m.source for m in mounts if m.volume_options and m.volume_options.labels.get(STACK_LABEL) == stack}
-    return found - {""}
+    names = {m.source for m in mounts if m.volume_options and m.volume_options.labels.get(STACK_LABEL) == stack}
+    return names - {""}
 
 
 def volume_driver_options(template: TaskSpec) -> dict[str, dict[str, str]]:
     """Map each volume name to its driver options, skipping volumes whose name or options use per-task templates."""
     mounts = template.container_spec.mounts if template.container_spec else ()
     drivers = {m.source: m.volume_options and m.volume_options.driver_config for m in mounts if m.type == "volume"}
-    found = {name: driver.options if driver else {} for name, driver in drivers.items()}
-    return {name: options for name, options in found.items() if "{{" not in "".join((name, *options.values()))}
+    by_volume = {name: driver.options if driver else {} for name, driver in drivers.items()}
+    return {name: options for name, options in by_volume.items() if "{{" not in "".join((name, *options.values()))}
 
 
 def plan_new_volumes(view: View, prepared: PreparedDeployment) -> list[PlanStep]:
     """Return a create step for each volume that the stack does not mount yet and that the requesting node does not have."""
-    present = stack_volume_names(
+    mounted = stack_volume_names(
         (service.spec for service in view.find(Service, "stack", prepared.name)), prepared.name
     )
-    wanted = stack_volume_names(prepared.services.values(), prepared.name) - present - {*prepared.deployment.volumes}
-    return [PlanStep(kind="volume", name=name, action="create") for name in sorted(wanted)]
+    missing = stack_volume_names(prepared.services.values(), prepared.name) - mounted - {*prepared.deployment.volumes}
+    return [PlanStep(kind="volume", name=name, action="create") for name in sorted(missing)]

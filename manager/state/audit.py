@@ -103,41 +103,41 @@ def set_audit_action(action: str) -> None:
 
 def encode_audit_record(view: View, changes: Iterable[Change], node_id: str) -> bytes:
     """Encode the audit record for `changes`. Return b"" if a daemon made them or no audited field changed."""
-    asker = caller.current()
-    if asker == caller.DAEMON:
+    identity = caller.current()
+    if identity == caller.DAEMON:
         return b""
-    touched = [
-        found
+    objects = [
+        audited
         for change in changes
-        for found in (_describe_change(view, change), *_newly_used_secrets(view, change))
-        if found
+        for audited in (_describe_change(view, change), *_newly_used_secrets(view, change))
+        if audited
     ]
-    if not touched:
+    if not objects:
         return b""
-    who = asker.name[:MAX_TEXT_LENGTH], asker.role, asker.address, node_id, _action.get()[:MAX_TEXT_LENGTH]
+    origin = identity.name[:MAX_TEXT_LENGTH], identity.role, identity.address, node_id, _action.get()[:MAX_TEXT_LENGTH]
     node = view.get(Node, node_id)
     host = node_name(node)[:MAX_TEXT_LENGTH] if node else ""
-    return msgspec.msgpack.encode(AuditRecord(*who, touched[:MAX_OBJECTS], max(len(touched) - MAX_OBJECTS, 0), host))
+    return msgspec.msgpack.encode(AuditRecord(*origin, objects[:MAX_OBJECTS], max(len(objects) - MAX_OBJECTS, 0), host))
 
 
-def format_audit_entry(view: View, kept: AuditEntry) -> dict[str, Any]:
+def format_audit_entry(view: View, entry: AuditEntry) -> dict[str, Any]:
     """Return an audit entry in its API form."""
-    said = _decode(kept.record)
-    node = view.get(Node, said.node)
+    record = _decode(entry.record)
+    node = view.get(Node, record.node)
     objects = [
-        {"Kind": one.kind, "ID": one.id, "Name": one.name, "Action": one.action, "Fields": one.fields}
-        for one in said.objects
+        {"Kind": item.kind, "ID": item.id, "Name": item.name, "Action": item.action, "Fields": item.fields}
+        for item in record.objects
     ]
     return {
-        "Revision": kept.revision,
-        "Time": _format_time(kept.at),
-        "User": said.user,
-        "Role": said.role,
-        "Address": said.address,
-        "Node": node_name(node) if node else said.host or said.node,
-        "Action": said.action,
+        "Revision": entry.revision,
+        "Time": _format_time(entry.at),
+        "User": record.user,
+        "Role": record.role,
+        "Address": record.address,
+        "Node": node_name(node) if node else record.host or record.node,
+        "Action": record.action,
         "Objects": objects,
-        "More": said.more,
+        "More": record.more,
     }
 
 
@@ -151,11 +151,11 @@ def _describe_change(view: View, change: Change) -> AuditedObject | None:
     if kind not in _AUDITED_FIELDS:
         return None
     before = view.get(kind, after.id)
-    what, fields = "update", []
+    action, fields = "update", []
     if isinstance(change, Delete) or _is_marked_for_deletion(before, after):
-        what = "remove"
+        action = "remove"
     elif before is None:
-        what = "create"
+        action = "create"
     elif not (fields := [*_changed_fields(before, after, _AUDITED_FIELDS[kind])]):
         return None
     name = _display_name(after)[:MAX_TEXT_LENGTH]
@@ -163,7 +163,7 @@ def _describe_change(view: View, change: Change) -> AuditedObject | None:
         "image" if kind is RegistryTag else kind.__name__.lower(),
         after.id[:MAX_TEXT_LENGTH],
         name,
-        what,
+        action,
         fields[:MAX_FIELDS],
     )
 
@@ -173,9 +173,9 @@ def _newly_used_secrets(view: View, change: Change) -> Iterator[AuditedObject]:
     if not isinstance(change.object, Service) or isinstance(change, Delete):
         return
     before = view.get(Service, change.object.id)
-    known = {*referenced_secret_ids(before.spec.task_template)} if before else set()
+    old_ids = {*referenced_secret_ids(before.spec.task_template)} if before else set()
     for id in referenced_secret_ids(change.object.spec.task_template):
-        if id not in known and (secret := view.get(Secret, id)):
+        if id not in old_ids and (secret := view.get(Secret, id)):
             yield AuditedObject("secret", id, secret.spec.name[:MAX_TEXT_LENGTH], "use")
 
 
@@ -215,5 +215,5 @@ def _diff_paths(before: Any, after: Any, path: str) -> Iterator[str]:
     if not isinstance(after, msgspec.Struct) or type(before) is not type(after):
         yield path
         return
-    for name, shown in zip(after.__struct_fields__, after.__struct_encode_fields__, strict=True):
-        yield from _diff_paths(getattr(before, name), getattr(after, name), f"{path}.{shown}" if path else shown)
+    for name, api_name in zip(after.__struct_fields__, after.__struct_encode_fields__, strict=True):
+        yield from _diff_paths(getattr(before, name), getattr(after, name), f"{path}.{api_name}" if path else api_name)

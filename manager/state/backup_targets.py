@@ -40,8 +40,8 @@ def seal_backup_target(vault: Vault, target: Target) -> BackupTarget:
 
 def unseal_backup_target(view: View, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
     """Decrypt a target and add the addresses of its nodes. Raises Unavailable."""
-    found = msgspec.msgpack.decode(unseal(target.id, target.sealed), type=Target)
-    return replace(found, places=repository_nodes(view, target.spec))
+    decrypted = msgspec.msgpack.decode(unseal(target.id, target.sealed), type=Target)
+    return replace(decrypted, places=repository_nodes(view, target.spec))
 
 
 def repository_nodes(view: View, spec: BackupTargetSpec) -> list[NodeLocation]:
@@ -53,15 +53,17 @@ def repository_nodes(view: View, spec: BackupTargetSpec) -> list[NodeLocation]:
 
 def with_node_names(view: View, spec: BackupTargetSpec) -> BackupTargetSpec:
     """Replace the node IDs in the spec's repository with node names."""
-    places = repository_nodes(view, spec)
-    return replace(spec, repository=NODES_PREFIX + ",".join(place.host for place in places)) if places else spec
+    nodes = repository_nodes(view, spec)
+    return replace(spec, repository=NODES_PREFIX + ",".join(node.host for node in nodes)) if nodes else spec
 
 
 def find_backup_target(view: View, name: str) -> BackupTarget | None:
-    return next((one for one in view.find(BackupTarget, "name", name.lower()) if one.spec.name == name), None)
+    return next((target for target in view.find(BackupTarget, "name", name.lower()) if target.spec.name == name), None)
 
 
 def volumes_using_target(view: View, name: str) -> list[VolumeHome]:
     """Return the volumes whose backup plan uses the target `name`."""
-    homes = (home for home in view.all(VolumeHome) if home.spec.backup and home.spec.backup.to == name)
-    return sorted(homes, key=lambda home: home.spec.name)
+    placements = (
+        placement for placement in view.all(VolumeHome) if placement.spec.backup and placement.spec.backup.to == name
+    )
+    return sorted(placements, key=lambda placement: placement.spec.name)

@@ -26,7 +26,7 @@ def describe_local_node() -> NodeDescription:
 
 
 def bootstrap_changes(
-    view: View, node_id: str, pools: Sequence[str], described: NodeDescription | None = None
+    view: View, node_id: str, pools: Sequence[str], description: NodeDescription | None = None
 ) -> list[Change]:
     """Return the changes that create any missing initial objects: the cluster, this node as its manager, and the built-in networks.
 
@@ -38,7 +38,7 @@ def bootstrap_changes(
         cluster = Cluster(id=object_id(), implicit=True, default_addr_pool=[*pools])
         changes += [Put(cluster), Put(new_ingress_network())]
     if view.get(Node, node_id) is None:
-        changes.append(Put(replace(new_manager_node(node_id), description=described or NodeDescription())))
+        changes.append(Put(replace(new_manager_node(node_id), description=description or NodeDescription())))
     for name, driver in (("bridge", "bridge"), ("host", "host"), ("none", "null")):
         if not view.find(Network, "name", name):
             spec = NetworkSpec(name=name, driver=driver, scope="swarm", labels=PREDEFINED_LABELS)

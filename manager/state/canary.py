@@ -40,15 +40,20 @@ def rollback_target(service: Service) -> ServiceSpec | None:
 
 def _start_canary(view: View, before: Service, after: Service) -> CanaryState | None:
     """Create the canary state, or return None if no running task needs to be replaced."""
-    number = before.trial.before if before.trial else before.spec_version.index
+    old_version = before.trial.before if before.trial else before.spec_version.index
     slots = group_by_slot(filter(should_run, view.find(Task, "service", before.id)))
-    if is_job(after) or not slots or number == after.spec_version.index or not is_version_outdated(after, number):
+    if (
+        is_job(after)
+        or not slots
+        or old_version == after.spec_version.index
+        or not is_version_outdated(after, old_version)
+    ):
         return None
     # Whether the canary covers the whole service is decided only here, so that scaling down later cannot approve it.
     replicas = desired_replicas(after.spec.mode)
     if after.spec.canary and 0 < (len(slots) if replicas is None else replicas) <= after.spec.canary.tasks:
         return None
-    return CanaryState(before=number, since=view.now)
+    return CanaryState(before=old_version, since=view.now)
 
 
 def requires_approval(service: Service) -> bool:

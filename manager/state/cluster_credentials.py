@@ -47,14 +47,14 @@ def credentials_for_service(view: View, service: Service) -> list[RegistryAccoun
         return []
     specs = (service.spec, service.previous_spec)
     names = dict.fromkeys(name for spec in specs if spec for name in image_registries(spec))
-    found = (find_registry_credentials(view, name) for name in names)
-    return [account for account in found if account and (account.spec.shared or not service.spec.confined)]
+    accounts = (find_registry_credentials(view, name) for name in names)
+    return [account for account in accounts if account and (account.spec.shared or not service.spec.confined)]
 
 
 def describe_credentials(account: RegistryAccount) -> str:
     """Describe the credentials to any user that can see the service. The error details are omitted, because they are for admins only."""
-    fails = " (it fails: `shoal registry accounts` says why)" if account.trouble else ""
-    return f"the cluster's for {account.spec.name}{fails}"
+    warning = " (it fails: `shoal registry accounts` says why)" if account.trouble else ""
+    return f"the cluster's for {account.spec.name}{warning}"
 
 
 def image_registries(spec: ServiceSpec) -> Iterator[str]:

@@ -35,11 +35,11 @@ def validate_cron_schedule(schedule: Schedule) -> None:
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise InvalidArgument(f"unknown time zone {schedule.timezone!r}: use a name such as Europe/Berlin") from None
     try:
-        comes = next_scheduled_time(schedule, EPOCH)
+        first_run = next_scheduled_time(schedule, EPOCH)
     except CronSimError as error:
-        form = f"use cron's five fields, as in '0 3 * * *', or one of {', '.join(_CRON_ALIASES)}"
-        raise InvalidArgument(f"invalid schedule {schedule.cron!r}: {str(error).lower()}; {form}") from None
-    if comes is None:
+        hint = f"use cron's five fields, as in '0 3 * * *', or one of {', '.join(_CRON_ALIASES)}"
+        raise InvalidArgument(f"invalid schedule {schedule.cron!r}: {str(error).lower()}; {hint}") from None
+    if first_run is None:
         raise InvalidArgument(f"invalid schedule {schedule.cron!r}: there is no such day")
 
 

@@ -22,14 +22,14 @@ UPDATING_STATES = ("updating", "rollback_started")
 def resolve_dependency(view: View, service: Service, dependency: Dependency) -> Service | None:
     """Return the service that `dependency` refers to, unless it is missing or being deleted."""
     name = qualify_service_name(service.spec, dependency.service)
-    return next((found for found in view.find(Service, "name", name) if not found.pending_delete), None)
+    return next((target for target in view.find(Service, "name", name) if not target.pending_delete), None)
 
 
 def first_unmet_dependency(view: View, service: Service) -> Dependency | None:
     """Return the first dependency that is not satisfied, or None."""
     for dependency in service.spec.depends_on:
-        found = resolve_dependency(view, service, dependency)
-        if not _is_condition_met(view, found, dependency.condition) if found else dependency.required:
+        target = resolve_dependency(view, service, dependency)
+        if not _is_condition_met(view, target, dependency.condition) if target else dependency.required:
             return dependency
     return None
 
@@ -41,12 +41,12 @@ def find_dependency_cycle(view: View, spec: ServiceSpec) -> list[str]:
     """
 
     def dependencies_of(name: str) -> list[str]:
-        found = (service.spec for service in view.find(Service, "name", name))
-        return [qualify_service_name(known, needed.service).lower() for known in found for needed in known.depends_on]
+        matches = (service.spec for service in view.find(Service, "name", name))
+        return [qualify_service_name(other, dep.service).lower() for other in matches for dep in other.depends_on]
 
-    own = spec.name.lower()
-    found = shortest_path(dependencies_of(own), own, dependencies_of, _MAX_CYCLE_SEARCH)
-    return [service.spec.name for name in found for service in view.find(Service, "name", name)]
+    start = spec.name.lower()
+    matches = shortest_path(dependencies_of(start), start, dependencies_of, _MAX_CYCLE_SEARCH)
+    return [service.spec.name for name in matches for service in view.find(Service, "name", name)]
 
 
 def is_rollout_settled(service: Service) -> bool:
@@ -62,16 +62,16 @@ def has_service_started(view: View, service: Service) -> bool:
 
 def _is_condition_met(view: View, service: Service, condition: str) -> bool:
     """Return whether the service satisfies `condition`. Assumes that the task loops have already run (see manager/loops/all.py)."""
-    now, slots = count_service_tasks(view, service), desired_replicas(service.spec.mode) or 0
-    if service.stopped or not is_rollout_settled(service) or now.coming:
+    counts, slots = count_service_tasks(view, service), desired_replicas(service.spec.mode) or 0
+    if service.stopped or not is_rollout_settled(service) or counts.coming:
         return False
     if awaits_first_run(service):
         return condition != "completed"
     if condition == "healthy":
-        return not now.starting and now.healthy >= slots
+        return not counts.starting and counts.healthy >= slots
     if condition == "completed":
-        return not now.starting and not now.running and now.done >= now.wanted
-    missing = slots - now.running - now.starting - now.done
+        return not counts.starting and not counts.running and counts.done >= counts.wanted
+    missing = slots - counts.running - counts.starting - counts.done
     return missing <= 0 or sum(map(_had_started, final_tasks(view, service, "failed"))) >= missing
 
 

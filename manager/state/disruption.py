@@ -22,8 +22,8 @@ def find_unhealthy_peer(view: View, service: Service, slot: int) -> Task | None:
     if not service.spec.one_by_one:
         return None
     tasks = (task for task in view.find(Task, "service", service.id) if task.desired_state is not TaskState.REMOVE)
-    others = (found for found in group_by_slot(tasks).values() if found[0].slot != slot)
-    return next((found[-1] for found in others if not _is_slot_healthy(view, service, found)), None)
+    others = (group for group in group_by_slot(tasks).values() if group[0].slot != slot)
+    return next((group[-1] for group in others if not _is_slot_healthy(view, service, group)), None)
 
 
 def _is_slot_healthy(view: View, service: Service, tasks: list[Task]) -> bool:
@@ -50,8 +50,8 @@ def is_stuck(view: View, task: Task) -> bool:
 
 def describe_peer_wait(view: View, service: Service, task: Task) -> str:
     """Describe the wait, as in "waits for db.2 to be healthy: node db2 is down"."""
-    trouble = _task_error(view, task)
-    return f"waits for {service.spec.name}.{task.slot} to be healthy{trouble and f': {trouble}'}"
+    error = _task_error(view, task)
+    return f"waits for {service.spec.name}.{task.slot} to be healthy{error and f': {error}'}"
 
 
 def _task_error(view: View, task: Task) -> str:

@@ -64,33 +64,35 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
 
 
 def assess_health(view: View, service: Service) -> ServiceHealth:
-    now, update = count_service_tasks(view, service), service.update_status
+    counts, update = count_service_tasks(view, service), service.update_status
     if service.stopped:
-        stops = any(not task.status.state.terminal for task in view.find(Task, "service", service.id))
-        state, why = (CONVERGING, "stopping") if stops else (HEALTHY, "")
+        stopping = any(not task.status.state.terminal for task in view.find(Task, "service", service.id))
+        state, reason = (CONVERGING, "stopping") if stopping else (HEALTHY, "")
     elif service.spec.schedule:
-        state, why = _assess_scheduled_job(view, service)
+        state, reason = _assess_scheduled_job(view, service)
     elif update and is_update_paused(service) and not awaits_approval(service):
-        state, why = FAILED, reason_of(update.message)
+        state, reason = FAILED, reason_of(update.message)
     else:
-        state, why = (
+        state, reason = (
             _assess_dependencies(view, service)
             or _assess_disruption(view, service)
             or _assess_task_errors(view, service)
-            or _assess_progress(view, service, now)
+            or _assess_progress(view, service, counts)
         )
         if state == HEALTHY and service.endpoint.ports:
             unreachable, nowhere = check_port_reachability(view, service)
-            why, state = unreachable or why, FAILING if nowhere else state
-    return ServiceHealth(state, why, now.wanted, now.running, now.ready, now.done, has_service_started(view, service))
+            reason, state = unreachable or reason, FAILING if nowhere else state
+    return ServiceHealth(
+        state, reason, counts.wanted, counts.running, counts.ready, counts.done, has_service_started(view, service)
+    )
 
 
 def _assess_scheduled_job(view: View, service: Service) -> Assessment:
     """Assess a scheduled job, which is healthy as long as its next runs can start, regardless of the last result."""
-    found = (
+    result = (
         (_assess_dependencies(view, service) or _assess_task_errors(view, service)) if active_runs(service) else None
     )
-    return found if found and found[0] != CONVERGING else (HEALTHY, last_run_error(service))
+    return result if result and result[0] != CONVERGING else (HEALTHY, last_run_error(service))
 
 
 def describe_service_wait(view: View, service: Service) -> str:
@@ -100,8 +102,8 @@ def describe_service_wait(view: View, service: Service) -> str:
 
 def previous_task_error(view: View, task: Task) -> str:
     """Return the error of the previous task in this task's slot, or "" if it did not fail."""
-    before = (found for found in view.find(Task, "slot", slot_key(task)) if not should_run(found))
-    last = max(before, key=lambda found: found.created_at, default=None)
+    previous = (other for other in view.find(Task, "slot", slot_key(task)) if not should_run(other))
+    last = max(previous, key=lambda other: other.created_at, default=None)
     return last.status.err or UNKNOWN_REASON if last and last.status.state in FAILURE_STATES else ""
 
 
@@ -112,31 +114,33 @@ def _assess_dependencies(view: View, service: Service) -> Assessment | None:
     """Assess a service that waits for dependencies. In a chain, the last service determines the reason for all of them."""
     if not awaits_dependencies(service) or first_unmet_dependency(view, service) is None:
         return None
-    if judged := _assess_cycle(view, service):
-        return judged
-    said: dict[str, str] = {}  # by ID of the waiting service
+    if cycle := _assess_cycle(view, service):
+        return cycle
+    waits: dict[str, str] = {}  # by ID of the waiting service
     while (
-        service.id not in said and len(said) < _MAX_CHAIN_LENGTH and (dependency := _blocking_dependency(view, service))
+        service.id not in waits
+        and len(waits) < _MAX_CHAIN_LENGTH
+        and (dependency := _blocking_dependency(view, service))
     ):
-        found = resolve_dependency(view, service, dependency)
-        if found is None:
+        target = resolve_dependency(view, service, dependency)
+        if target is None:
             return DEGRADED, ": ".join(
-                [*said.values(), f"waits for {dependency.service}, which does not exist: create it"]
+                [*waits.values(), f"waits for {dependency.service}, which does not exist: create it"]
             )
-        said[service.id] = f"waits for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}"
-        if found.stopped:
-            return DEGRADED, f"{': '.join(said.values())}, which is stopped: start it"
-        service = found
-    if service.id in said:
-        before = [*said.values()][: [*said].index(service.id)]
-        state, why = _assess_cycle(view, service) or (CONVERGING, "")
+        waits[service.id] = f"waits for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}"
+        if target.stopped:
+            return DEGRADED, f"{': '.join(waits.values())}, which is stopped: start it"
+        service = target
+    if service.id in waits:
+        before = [*waits.values()][: [*waits].index(service.id)]
+        state, reason = _assess_cycle(view, service) or (CONVERGING, "")
     else:
-        before, there = [*said.values()], None if len(said) == _MAX_CHAIN_LENGTH else assess_health(view, service)
-        state, why = (there.state, there.why) if there else (CONVERGING, "")
+        before, health = [*waits.values()], None if len(waits) == _MAX_CHAIN_LENGTH else assess_health(view, service)
+        state, reason = (health.state, health.why) if health else (CONVERGING, "")
     return (
-        (CONVERGING, next(iter(said.values())))
+        (CONVERGING, next(iter(waits.values())))
         if state in (HEALTHY, CONVERGING)
-        else (DEGRADED, ": ".join([*before, why]))
+        else (DEGRADED, ": ".join([*before, reason]))
     )
 
 
@@ -169,29 +173,29 @@ def _assess_task_errors(view: View, service: Service) -> Assessment | None:
             continue
         if task.status.message == RESTARTING_MESSAGE:
             return CONVERGING, "a program starts again in its container"
-        why = task.status.err or (previous_task_error(view, task) if task.tries else "its health check fails")
-        if phase == "again" and task.tries == 1 and not why:
+        reason = task.status.err or (previous_task_error(view, task) if task.tries else "its health check fails")
+        if phase == "again" and task.tries == 1 and not reason:
             continue  # the previous task exited successfully
-        if UNHEALTHY_ERROR in why and phase == "unhealthy":
-            return FAILED, why  # it will not be restarted
+        if UNHEALTHY_ERROR in reason and phase == "unhealthy":
+            return FAILED, reason  # it will not be restarted
         if task.tries >= (PROMPT_FAILING_THRESHOLD if restarts_promptly(service) else FAILING_THRESHOLD):
-            return FAILING, f"its tasks keep failing: {why or UNKNOWN_REASON}"
-        return (DEGRADED, why) if why else (CONVERGING, "its last task ended, and another one follows")
+            return FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}"
+        return (DEGRADED, reason) if reason else (CONVERGING, "its last task ended, and another one follows")
     return None
 
 
-def _assess_progress(view: View, service: Service, now: TaskCounts) -> Assessment:
+def _assess_progress(view: View, service: Service, counts: TaskCounts) -> Assessment:
     """Assess a service whose only possible errors are permanently failed tasks."""
-    if now.coming:
+    if counts.coming:
         task = next(tasks_in_phase(view, service, "coming"), None)
         return CONVERGING, _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
-    if now.starting:
+    if counts.starting:
         return CONVERGING, "waiting for its health check"
     if service.update_status and is_canary_holding(service):
         return HEALTHY if awaits_approval(service) else CONVERGING, service.update_status.message
     if not is_rollout_settled(service):
-        return CONVERGING, "watched for a moment" if now.ready == now.wanted else ""
-    if now.ready == now.wanted and (now.wanted or total_completions(service.spec.mode) == 0):
+        return CONVERGING, "watched for a moment" if counts.ready == counts.wanted else ""
+    if counts.ready == counts.wanted and (counts.wanted or total_completions(service.spec.mode) == 0):
         return HEALTHY, ""
-    over = None if now.running and is_job(service) else next(final_tasks(view, service, "failed"), None)
-    return (FAILED, over.status.err or UNKNOWN_REASON) if over else (CONVERGING, "")
+    failed = None if counts.running and is_job(service) else next(final_tasks(view, service, "failed"), None)
+    return (FAILED, failed.status.err or UNKNOWN_REASON) if failed else (CONVERGING, "")

@@ -45,8 +45,8 @@ def _find_by_name(view: View, kind: type[T], text: str) -> list[T]:
 
 def redact_if_hidden(view: View, object: T, text: str) -> str:
     """Return `text` if the caller may see the object, and an anonymous description otherwise."""
-    shown = view_for_caller(view, caller.current()).get(type(object), object.id)
-    return text if shown else f"a {type(object).__name__.lower()} of another stack"
+    visible = view_for_caller(view, caller.current()).get(type(object), object.id)
+    return text if visible else f"a {type(object).__name__.lower()} of another stack"
 
 
 def object_names(object: object) -> tuple[str, ...]:
@@ -83,5 +83,5 @@ def service_name(view: View, id: str) -> str:
 
 def manager_addresses(view: View) -> list[str]:
     """Return the host:port of every manager, reachable ones first."""
-    known = [node.manager_status for node in view.all(Node) if node.manager_status and node.manager_status.addr]
-    return [status.addr for status in sorted(known, key=lambda status: status.reachability != "reachable")]
+    statuses = [node.manager_status for node in view.all(Node) if node.manager_status and node.manager_status.addr]
+    return [status.addr for status in sorted(statuses, key=lambda status: status.reachability != "reachable")]

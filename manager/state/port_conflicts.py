@@ -18,27 +18,33 @@ def has_single_live_node(view: View) -> bool:
     return view.count(Node) - view.size(Node, "state", "down") <= 1
 
 
-def describe_port_conflict(view: View, node: Node, ports: Iterable[str], who: str = UNKNOWN_HOLDER) -> str:
-    """Describe a port conflict and its remedy or effect. `ports` have the form "22/tcp", and `who` is their holder."""
-    has = f"{who} uses port {', '.join(ports)} on node {node_name(node)}"
+def describe_port_conflict(view: View, node: Node, ports: Iterable[str], holder: str = UNKNOWN_HOLDER) -> str:
+    """Describe a port conflict and its remedy or effect. `ports` have the form "22/tcp", and `holder` is their holder."""
+    conflict = f"{holder} uses port {', '.join(ports)} on node {node_name(node)}"
     if has_single_live_node(view):
-        return f"{has}, the only one: publish another port, or {_suggest_remedy(who)}"
-    if is_container_owner(who):
-        return f"{has}: from now on it leads to the service there"
-    return f"{has}: the other nodes lead to the service"
+        return f"{conflict}, the only one: publish another port, or {_suggest_remedy(holder)}"
+    if is_container_owner(holder):
+        return f"{conflict}: from now on it leads to the service there"
+    return f"{conflict}: the other nodes lead to the service"
 
 
-def _suggest_remedy(who: str) -> str:
-    if who == REGISTRY_OWNER:
+def _suggest_remedy(holder: str) -> str:
+    if holder == REGISTRY_OWNER:
         return "start the daemon with --registry localhost:5001"
-    return "remove it" if is_container_owner(who) else "end it"
+    return "remove it" if is_container_owner(holder) else "end it"
 
 
-def find_port_conflicts(view: View, ports: Iterable[PortConfig], held: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield (port, holder) for each ingress port that is `held` on this node and that no service has published yet."""
+def find_port_conflicts(
+    view: View, ports: Iterable[PortConfig], holders: Mapping[str, str]
+) -> Iterator[tuple[str, str]]:
+    """Yield (port, holder) for each ingress port that is in use on this node and that no service has published yet."""
     for port in ports:
-        if port.publish_mode == "ingress" and (key := port_key(port)) in held and not view.find(Service, "port", key):
-            yield key, held[key]
+        if (
+            port.publish_mode == "ingress"
+            and (key := port_key(port)) in holders
+            and not view.find(Service, "port", key)
+        ):
+            yield key, holders[key]
 
 
 def check_port_reachability(view: View, service: Service) -> tuple[str, bool]:

@@ -27,17 +27,17 @@ def normalize_auth_header(header: str, spec: ServiceSpec) -> str:
     """
     if len(header) > MAX_AUTH_HEADER_BYTES:
         raise InvalidArgument(f"an account for a registry is longer than {MAX_AUTH_HEADER_BYTES} bytes")
-    account = parse_header(header, dict[str, Any]) if header else {}
-    return _with_server_address(header, account, spec) if any(account.get(name) for name in _SECRET_FIELDS) else ""
+    auth = parse_header(header, dict[str, Any]) if header else {}
+    return _with_server_address(header, auth, spec) if any(auth.get(name) for name in _SECRET_FIELDS) else ""
 
 
-def _with_server_address(header: str, account: dict[str, Any], spec: ServiceSpec) -> str:
+def _with_server_address(header: str, auth: dict[str, Any], spec: ServiceSpec) -> str:
     """Add the registry of the service's image if the client omitted `serveraddress`."""
-    if any(value for name, value in account.items() if name.lower() == "serveraddress"):
+    if any(value for name, value in auth.items() if name.lower() == "serveraddress"):
         return header
     image = (spec.task_template.container_spec or ContainerSpec()).image
-    whole = {**account, "serveraddress": parse_reference(image).domain}
-    return encode_header(whole)
+    completed = {**auth, "serveraddress": parse_reference(image).domain}
+    return encode_header(completed)
 
 
 def seal_service_credentials(vault: Vault, service_id: str, header: str) -> bytes:
@@ -52,21 +52,21 @@ def credentials_after_update(
 
     The new spec uses `header` if given, the previous credentials on a rollback (`back`), and the current ones otherwise.
     """
-    now, known = _load_credentials(vault, service.id, service.account, service.spec)
+    current, plaintext = _load_credentials(vault, service.id, service.account, service.spec)
     previous, _ = _load_credentials(vault, service.id, service.previous_account, service.previous_spec)
-    before = previous if service.trial and not back else now  # a canary spec is never a rollback target
+    rollback = previous if service.trial and not back else current  # a canary spec is never a rollback target
     if header:
-        return now if header == known else seal_service_credentials(vault, service.id, header), before
-    return previous if back else now, before
+        return current if header == plaintext else seal_service_credentials(vault, service.id, header), rollback
+    return previous if back else current, rollback
 
 
-def _load_credentials(vault: Vault, id: str, account: bytes, spec: ServiceSpec | None) -> tuple[bytes, str]:
+def _load_credentials(vault: Vault, id: str, sealed: bytes, spec: ServiceSpec | None) -> tuple[bytes, str]:
     """Return stored credentials in encrypted and plaintext form, adding the registry name that older releases omitted."""
-    if not account or spec is None:
-        return account, ""
-    header = vault.unseal(credentials_seal_id(id), account).decode()
-    named = normalize_auth_header(header, spec)
-    return account if named == header else seal_service_credentials(vault, id, named), named
+    if not sealed or spec is None:
+        return sealed, ""
+    header = vault.unseal(credentials_seal_id(id), sealed).decode()
+    normalized = normalize_auth_header(header, spec)
+    return sealed if normalized == header else seal_service_credentials(vault, id, normalized), normalized
 
 
 def seal_stack_credentials(vault: Vault, stack_id: str, header: str) -> bytes:

@@ -24,17 +24,17 @@ def reseal_stack_contents(stack: Stack, vault: Vault, key: bytes) -> Stack:
     """Return `stack` with its contents re-encrypted and renamed under `key`. Content that cannot be decrypted is left unchanged."""
     names, contents = dict[str, str](), dict[str, bytes]()
     for name, data in stack.contents.items():
-        place = content_seal_id(stack, name)
-        if vault.reseal(place, data, key) == data:
+        ref = content_seal_id(stack, name)
+        if vault.reseal(ref, data, key) == data:
             names[name], contents[name] = name, data
             continue
-        plain = vault.unseal(place, data)
-        names[name] = content_hmac(key, stack, plain)
-        contents[names[name]] = vault.seal(content_seal_id(stack, names[name]), plain, key)
+        plaintext = vault.unseal(ref, data)
+        names[name] = content_hmac(key, stack, plaintext)
+        contents[names[name]] = vault.seal(content_seal_id(stack, names[name]), plaintext, key)
     if contents == stack.contents:
         return stack
     revisions = [
-        replace(revision, contents={place: names[name] for place, name in revision.contents.items()})
+        replace(revision, contents={ref: names[name] for ref, name in revision.contents.items()})
         for revision in stack.revisions
     ]
     return replace(stack, revisions=revisions, contents=contents)

@@ -70,43 +70,43 @@ def last_run_error(service: Service) -> str:
 
 def run_blocked_reason(service: Service) -> str:
     """Return the reason why another run cannot start now, or "" if it can."""
-    present, schedule = active_runs(service), service.spec.schedule
-    if present and schedule and schedule.overlap == FORBID:
-        return f"still busy with run {present[-1].number}"
-    return f"still busy with {len(present)} runs" if len(present) >= MAX_CONCURRENT_RUNS else ""
+    active, schedule = active_runs(service), service.spec.schedule
+    if active and schedule and schedule.overlap == FORBID:
+        return f"still busy with run {active[-1].number}"
+    return f"still busy with {len(active)} runs" if len(active) >= MAX_CONCURRENT_RUNS else ""
 
 
 def start_run(service: Service, now: datetime, due: datetime | None = None, args: list[str] | None = None) -> Service:
     """Return the service with a new run, stopping the active runs if the overlap policy requires it."""
-    known, number, schedule = list_runs(service), current_iteration(service) + 1, service.spec.schedule
+    runs, number, schedule = list_runs(service), current_iteration(service) + 1, service.spec.schedule
     if schedule and schedule.overlap == REPLACE_RUN:
-        known = stop_active_runs(known, now, f"run {number} took its place")
+        runs = stop_active_runs(runs, now, f"run {number} took its place")
     run = JobRun(
         number=number, state=RUNNING, due=due, started_at=now, args=args, spec_version=service.spec_version.index
     )
     status = service.job_status or JobStatus()
-    status = replace(status, job_iteration=Version(index=number), last_execution=now, runs=[*known, run])
+    status = replace(status, job_iteration=Version(index=number), last_execution=now, runs=[*runs, run])
     return replace(service, job_status=status)
 
 
-def record_skipped_run(known: list[JobRun], due: datetime, why: str) -> list[JobRun]:
+def record_skipped_run(runs: list[JobRun], due: datetime, reason: str) -> list[JobRun]:
     """Append a record of a skipped run. Consecutive skips are collapsed into the latest one."""
-    before = known[:-1] if known and known[-1].state == SKIPPED else known
-    return [*before, JobRun(state=SKIPPED, due=due, err=why)]
+    before = runs[:-1] if runs and runs[-1].state == SKIPPED else runs
+    return [*before, JobRun(state=SKIPPED, due=due, err=reason)]
 
 
-def stop_active_runs(known: list[JobRun], now: datetime, why: str) -> list[JobRun]:
-    return [replace(run, state=STOPPED, ended_at=now, err=why) if run.state == RUNNING else run for run in known]
+def stop_active_runs(runs: list[JobRun], now: datetime, reason: str) -> list[JobRun]:
+    return [replace(run, state=STOPPED, ended_at=now, err=reason) if run.state == RUNNING else run for run in runs]
 
 
-def prune_runs(known: list[JobRun], limit: int) -> list[JobRun]:
+def prune_runs(runs: list[JobRun], limit: int) -> list[JobRun]:
     """Retain the active runs and the newest `limit` finished, failed and skipped runs each. A negative limit means `MAX_RUN_HISTORY`."""
     limit = MAX_RUN_HISTORY if limit < 0 else min(max(limit, 1), MAX_RUN_HISTORY)
-    over = [run for run in known if run.state not in (RUNNING, SKIPPED)]
-    stay = {run.number for run in (*over[-limit:], *[run for run in over if run.state == FAILED][-limit:])}
-    begun = [run for run in known if run.state == RUNNING or (run.state != SKIPPED and run.number in stay)]
-    notes = [run for run in known if run.state == SKIPPED][-limit:]
-    return [run for run in known if run in begun or run in notes]
+    finished = [run for run in runs if run.state not in (RUNNING, SKIPPED)]
+    numbers = {run.number for run in (*finished[-limit:], *[run for run in finished if run.state == FAILED][-limit:])}
+    retained = [run for run in runs if run.state == RUNNING or (run.state != SKIPPED and run.number in numbers)]
+    skipped = [run for run in runs if run.state == SKIPPED][-limit:]
+    return [run for run in runs if run in retained or run in skipped]
 
 
 def tasks_of_run(view: View, service: Service, run: JobRun) -> list[Task]:
@@ -122,21 +122,21 @@ def is_job_slot_done(service: Service, tasks: list[Task]) -> bool:
 def evaluate_run(view: View, service: Service, run: JobRun) -> JobRun:
     """Return `run` with its result if all its slots have finished. A global job does not wait for nodes that are down."""
     total, slots = total_completions(service.spec.mode), [*group_by_slot(tasks_of_run(view, service, run)).values()]
-    through = [
+    finished = [
         tasks
         for tasks in slots
         if is_job_slot_done(service, tasks) or (total is None and is_on_lost_node(view, tasks[-1]))
     ]
-    if len(through) < (max(len(slots), 1) if total is None else total):
+    if len(finished) < (max(len(slots), 1) if total is None else total):
         return run
-    last = [tasks[-1] for tasks in through]
-    ended = max((task.status.timestamp for task in last), default=view.now)
-    bad = next((tasks[-1] for tasks in through if not _any_completed(tasks)), None)
-    if bad is None:
-        return replace(run, state=COMPLETE, ended_at=ended)
-    container = bad.status.container_status
-    err = bad.status.err or ("its node is down" if is_on_lost_node(view, bad) else "")
-    return replace(run, state=FAILED, ended_at=ended, exit_code=container.exit_code if container else 0, err=err)
+    last = [tasks[-1] for tasks in finished]
+    ended_at = max((task.status.timestamp for task in last), default=view.now)
+    failed = next((tasks[-1] for tasks in finished if not _any_completed(tasks)), None)
+    if failed is None:
+        return replace(run, state=COMPLETE, ended_at=ended_at)
+    container = failed.status.container_status
+    err = failed.status.err or ("its node is down" if is_on_lost_node(view, failed) else "")
+    return replace(run, state=FAILED, ended_at=ended_at, exit_code=container.exit_code if container else 0, err=err)
 
 
 def _any_completed(tasks: list[Task]) -> bool:

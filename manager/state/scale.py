@@ -14,8 +14,8 @@ from manager.state.slots import desired_replicas
 NANO_CPUS_PER_CORE = 10**9
 
 
-def with_replica_count(spec: ServiceSpec, number: int) -> ServiceSpec:
-    return replace(spec, mode=ServiceMode(replicated=Replicated(replicas=number)))
+def with_replica_count(spec: ServiceSpec, count: int) -> ServiceSpec:
+    return replace(spec, mode=ServiceMode(replicated=Replicated(replicas=count)))
 
 
 def preserve_autoscaled_replicas(before: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
@@ -27,8 +27,8 @@ def preserve_autoscaled_replicas(before: ServiceSpec, spec: ServiceSpec) -> Serv
     rule = spec.autoscale
     if rule is None:
         return spec
-    number = desired_replicas((before if before.autoscale else spec).mode) or 0
-    return with_replica_count(spec, min(max(number, rule.min), rule.max))
+    count = desired_replicas((before if before.autoscale else spec).mode) or 0
+    return with_replica_count(spec, min(max(count, rule.min), rule.max))
 
 
 def is_per_task_metric(rule: Autoscale) -> bool:

@@ -31,7 +31,10 @@ SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or c
 
 
 class StackOwnership:
-    """Determines which stack owns an object, or "" if none does. `known` adds the names of stacks that may have no objects yet."""
+    """Determines which stack owns an object, or "" if none does.
+
+    The constructor accepts additional stacks that may have no objects yet.
+    """
 
     def __init__(self, view: View, known: Collection[str] = ()) -> None:
         self._view = view
@@ -69,20 +72,20 @@ class StackOwnership:
 
         A template that could expand to another stack's name has no owner.
         """
-        fixed, template, _ = name.partition("{{")
-        begins = [f"{stack}_" for stack in self.stacks]
-        if template and any(begin.startswith(fixed) and begin != fixed for begin in begins):
+        literal, template, _ = name.partition("{{")
+        prefixes = [f"{stack}_" for stack in self.stacks]
+        if template and any(prefix.startswith(literal) and prefix != literal for prefix in prefixes):
             return ""
-        return max(filter(fixed.startswith, begins), key=len, default="")[:-1]
+        return max(filter(literal.startswith, prefixes), key=len, default="")[:-1]
 
     def owner_of_repository(self, repository: str) -> str:
         """Return the owner of a repository named STACK, STACK/NAME, STACK_NAME or STACK-NAME, which `shoal up` uses for built images."""
         if repository not in self._repositories:
             first = repository.partition("/")[0]
-            found = (
+            matches = (
                 s for s in self.stacks if first == s.lower() or first.startswith((f"{s.lower()}-", f"{s.lower()}_"))
             )
-            self._repositories[repository] = max(found, key=len, default="")
+            self._repositories[repository] = max(matches, key=len, default="")
         return self._repositories[repository]
 
 
@@ -90,26 +93,28 @@ def is_shared(object: Network | Secret | Config) -> bool:
     return SHARED_LABEL in object.spec.labels
 
 
-def caller_owns_name(view: View, asker: Caller, name: str) -> bool:
+def caller_owns_name(view: View, caller: Caller, name: str) -> bool:
     """Return whether an object with this name belongs, or would belong, to the caller."""
-    return asker.role != DEPLOY or StackOwnership(view, asker.stacks).owner_of_name(name) in asker.stacks
+    return caller.role != DEPLOY or StackOwnership(view, caller.stacks).owner_of_name(name) in caller.stacks
 
 
-def view_for_caller(view: View, asker: Caller, given: Collection[str] = ()) -> View:
-    """Return the view that the caller may see. `given` adds the IDs of objects that one of the caller's objects already references."""
-    return ScopedView(view, asker.stacks, given) if asker.role == DEPLOY and not isinstance(view, ScopedView) else view
+def view_for_caller(view: View, caller: Caller, extra_ids: Collection[str] = ()) -> View:
+    """Return the view that the caller may see. `extra_ids` adds the IDs of objects that one of the caller's objects already references."""
+    return (
+        ScopedView(view, caller.stacks, extra_ids)
+        if caller.role == DEPLOY and not isinstance(view, ScopedView)
+        else view
+    )
 
 
-def event_for_caller(view: View, asker: Caller, event: Event) -> Event:
+def event_for_caller(view: View, caller: Caller, event: Event) -> Event:
     """Return the event with only the changes that the caller may see. The deletion of an orphaned task is visible to every user."""
-    if asker.role != DEPLOY:
+    if caller.role != DEPLOY:
         return event
-    confined = ScopedView(view, asker.stacks)
+    scoped = ScopedView(view, caller.stacks)
     return Event(
         event.revision,
-        tuple(
-            c for c in event.changes if confined.is_visible(c.object) or _is_orphan_deletion(view, c.after, c.object)
-        ),
+        tuple(c for c in event.changes if scoped.is_visible(c.object) or _is_orphan_deletion(view, c.after, c.object)),
     )
 
 

@@ -29,27 +29,27 @@ EXITED_STATES = (TaskState.COMPLETE, *FAILURE_STATES)
 
 def service_mode_name(service: Service) -> str:
     """Return "replicated", "global", "replicated-job" or "global-job"."""
-    given = service.spec.mode
-    if given.global_ is not None:
+    mode = service.spec.mode
+    if mode.global_ is not None:
         return "global"
-    if given.replicated_job is not None:
+    if mode.replicated_job is not None:
         return "replicated-job"
-    return "replicated" if given.global_job is None else "global-job"
+    return "replicated" if mode.global_job is None else "global-job"
 
 
-def desired_replicas(given: ServiceMode) -> int | None:
+def desired_replicas(mode: ServiceMode) -> int | None:
     """Return how many tasks should run concurrently. The default is 1, and global modes return None."""
-    if given.global_ is not None or given.global_job is not None:
+    if mode.global_ is not None or mode.global_job is not None:
         return None
-    job, plain = given.replicated_job, given.replicated
-    number = job.max_concurrent if job else plain.replicas if plain else None
-    return 1 if number is None else number
+    job, replicated = mode.replicated_job, mode.replicated
+    count = job.max_concurrent if job else replicated.replicas if replicated else None
+    return 1 if count is None else count
 
 
-def total_completions(given: ServiceMode) -> int | None:
+def total_completions(mode: ServiceMode) -> int | None:
     """Return how many tasks a replicated job must complete in total. Other modes return `desired_replicas`."""
-    job = given.replicated_job
-    return desired_replicas(given) if job is None or job.total_completions is None else job.total_completions
+    job = mode.replicated_job
+    return desired_replicas(mode) if job is None or job.total_completions is None else job.total_completions
 
 
 def is_job(service: Service) -> bool:
@@ -231,8 +231,8 @@ def counted_restarts(service: Service, task: Task) -> tuple[datetime, ...]:
         return ()
     if not policy.window:
         return task.restarts
-    begin = restart_timestamp(service, task) - timedelta_from_ns(policy.window)
-    return tuple(moment for moment in task.restarts if moment >= begin)
+    start = restart_timestamp(service, task) - timedelta_from_ns(policy.window)
+    return tuple(moment for moment in task.restarts if moment >= start)
 
 
 def restart_timestamp(service: Service, task: Task) -> datetime:

@@ -85,17 +85,15 @@ def uses_ingress(spec: ServiceSpec) -> bool:
     return any(port.publish_mode == "ingress" for port in ports) or bool(all_routes(spec))
 
 
-def is_same_template(one: TaskSpec, other: TaskSpec) -> bool:
+def is_same_template(first: TaskSpec, second: TaskSpec) -> bool:
     """Return whether two templates are equivalent. Some clients omit an empty section, while others send it."""
-    return one == other or _normalize_template(one) == _normalize_template(other)
+    return first == second or _normalize_template(first) == _normalize_template(second)
 
 
-def differs_only_in_files(one: TaskSpec, other: TaskSpec) -> bool:
+def differs_only_in_files(old: TaskSpec, new: TaskSpec) -> bool:
     """Return whether only the content of secrets and configs differs, and the tasks accept in-place updates through `on_change`."""
-    container = other.container_spec
-    return bool(container and container.on_change) and is_same_template(
-        _without_file_ids(one), _without_file_ids(other)
-    )
+    container = new.container_spec
+    return bool(container and container.on_change) and is_same_template(_without_file_ids(old), _without_file_ids(new))
 
 
 def _without_file_ids(spec: TaskSpec) -> TaskSpec:
@@ -105,9 +103,9 @@ def _without_file_ids(spec: TaskSpec) -> TaskSpec:
     return replace(spec, container_spec=replace(container, secrets=secrets, configs=configs))
 
 
-def is_same_service_spec(one: ServiceSpec, other: ServiceSpec) -> bool:
+def is_same_service_spec(first: ServiceSpec, second: ServiceSpec) -> bool:
     """Return whether two service specs are equal after normalization."""
-    return one == other or normalize_service_spec(one) == normalize_service_spec(other)
+    return first == second or normalize_service_spec(first) == normalize_service_spec(second)
 
 
 def normalize_service_spec(spec: ServiceSpec) -> ServiceSpec:
@@ -124,8 +122,10 @@ def normalize_service_spec(spec: ServiceSpec) -> ServiceSpec:
 
 
 def _normalize_update_config(config: UpdateConfig | None) -> UpdateConfig:
-    given, usual = config or UpdateConfig(), UpdateConfig()
-    return replace(given, failure_action=given.failure_action or usual.failure_action, order=given.order or usual.order)
+    actual, default = config or UpdateConfig(), UpdateConfig()
+    return replace(
+        actual, failure_action=actual.failure_action or default.failure_action, order=actual.order or default.order
+    )
 
 
 def without_mutable_fields(spec: TaskSpec) -> TaskSpec:
@@ -138,8 +138,8 @@ def without_mutable_fields(spec: TaskSpec) -> TaskSpec:
 def _without_creation_options(mount: Mount) -> Mount:
     bind = replace(mount.bind_options or BindOptions(), create_mountpoint=False)
     volume = mount.volume_options or VolumeOptions()
-    ours = (EXTERNAL_LABEL, EMPTY_LABEL, *PLACEMENT_LABELS)
-    volume = replace(volume, labels={name: value for name, value in volume.labels.items() if name not in ours})
+    ignored = (EXTERNAL_LABEL, EMPTY_LABEL, *PLACEMENT_LABELS)
+    volume = replace(volume, labels={name: value for name, value in volume.labels.items() if name not in ignored})
     return replace(
         mount,
         bind_options=None if bind == BindOptions() else bind,
@@ -157,8 +157,8 @@ def is_version_outdated(service: Service, version: int) -> bool:
 
     Identical templates mean that the version was created for another reason, such as a change of host ports.
     """
-    ours, wanted = template_at_version(service, version), service.spec.task_template
-    return ours == wanted or not is_same_template(without_placement(ours), without_placement(wanted))
+    old, current = template_at_version(service, version), service.spec.task_template
+    return old == current or not is_same_template(without_placement(old), without_placement(current))
 
 
 def _normalize_template(spec: TaskSpec) -> TaskSpec:
@@ -215,7 +215,7 @@ def apply_service_spec(service: Service, spec: ServiceSpec, *, in_place: bool = 
     version = max(past) + 1
     if same_ports:
         version = max(
-            (number for number, old in past.items() if is_same_template(old, spec.task_template)), default=version
+            (index for index, old in past.items() if is_same_template(old, spec.task_template)), default=version
         )
     past.pop(version, None)
     return replace(service, spec=spec, spec_version=Version(index=version), past_templates=past, trial=None)

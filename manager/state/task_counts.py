@@ -45,33 +45,33 @@ class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 def count_service_tasks(view: View, service: Service) -> TaskCounts:
     """Count the service's tasks, excluding those on nodes that are down, which only global services retain."""
-    total, job, (present, *past) = total_completions(service.spec.mode), is_job(service), _generations(service)
+    total, job, (current, *past) = total_completions(service.spec.mode), is_job(service), _generations(service)
     total = 0 if service.stopped or awaits_first_run(service) else total
     down = view.find(Node, "state", "down") if total is None else ()
     slots = (task for node in down for task in view.find(Task, "slot", f"{service.id}.{node.id}"))
     lost = Counter(key for task in slots if not task.status.state.terminal for key in phase_keys(task))
 
-    def count(phase: str, *turns: int) -> int:
-        keys = [f"{service.id}.{turn}.{phase}" for turn in turns]
+    def count(phase: str, *generations: int) -> int:
+        keys = [f"{service.id}.{generation}.{phase}" for generation in generations]
         return sum(view.size(Task, "phase", key) - lost[key] for key in keys)
 
-    coming, starting, healthy, unhealthy = (
-        count(phase, present, *past) for phase in ("coming", "starting", "running", "unhealthy")
+    pending, starting, healthy, unhealthy = (
+        count(phase, current, *past) for phase in ("coming", "starting", "running", "unhealthy")
     )
-    done = count("complete", present) if job else len([*final_tasks(view, service, "complete")])
+    done = count("complete", current) if job else len([*final_tasks(view, service, "complete")])
     if total is None:
-        lasting = sum(_is_newest_in_slot(view, task) for task in final_tasks(view, service, "failed"))
-        total = coming + starting + healthy + unhealthy + done + lasting
+        failed = sum(_is_newest_in_slot(view, task) for task in final_tasks(view, service, "failed"))
+        total = pending + starting + healthy + unhealthy + done + failed
 
     def is_acceptable(version: int) -> bool:
         return not is_version_outdated(service, version) or (
             awaits_approval(service) and version == stable_version(service).index
         )
 
-    ready = 0 if job else count("running", present, *(version for version in past if is_acceptable(version)))
+    ready = 0 if job else count("running", current, *(version for version in past if is_acceptable(version)))
     return TaskCounts(
         wanted=total,
-        coming=coming,
+        coming=pending,
         starting=starting,
         running=healthy + unhealthy,
         healthy=healthy,
@@ -97,7 +97,6 @@ def final_tasks(view: View, service: Service, phase: str) -> Iterator[Task]:
 
 
 def _is_newest_in_slot(view: View, task: Task) -> bool:
-    """Return whether the task is the newest in its slot."""
     return all(other.created_at <= task.created_at for other in view.find(Task, "slot", slot_key(task)))
 
 

@@ -35,9 +35,9 @@ def traefik_setting_updates(view: View, *, count: bool) -> Iterator[Put]:
 def traefik_label_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
     """Yield warnings about Traefik labels that are enabled but not understood."""
     if apply_traefik_setting(view, spec).traefik:
-        found = traefik_routes(spec)
-        yield from found.notes
-        if found.notes and not found.addresses:
+        routes = traefik_routes(spec)
+        yield from routes.notes
+        if routes.notes and not routes.addresses:
             yield "so it has no web address by its labels"
 
 

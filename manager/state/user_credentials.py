@@ -28,27 +28,27 @@ def iter_credentials(user: User) -> Iterator[tuple[str, Credential]]:
 
 
 def find_credential(user: User, digest: bytes) -> Credential | None:
-    return next((known for _, known in iter_credentials(user) if known.digest == digest), None)
+    return next((cred for _, cred in iter_credentials(user) if cred.digest == digest), None)
 
 
 def revoke_credential(user: User, digest: bytes, now: datetime) -> User:
     """Return the user without the credential `digest` and the sessions derived from it."""
     token, certificate = (
-        None if one is None or one.digest == digest else one for one in (user.token, user.certificate)
+        None if cred is None or cred.digest == digest else cred for cred in (user.token, user.certificate)
     )
-    tokens = [one for one in user.tokens if one.digest != digest]
+    tokens = [cred for cred in user.tokens if cred.digest != digest]
     return prune_sessions(replace(user, token=token, certificate=certificate, tokens=tokens), now)
 
 
 def prune_sessions(user: User, now: datetime) -> User:
     """Return the user without the sessions that have expired or whose source credential is no longer valid."""
-    good = {known.digest for _, known in iter_credentials(user) if known.until > now}
+    valid = {cred.digest for _, cred in iter_credentials(user) if cred.until > now}
     return replace(
         user,
         tokens=[
-            one
-            for one in user.tokens
-            if one.kind == TOKEN or (one.digest in good and (not one.source or one.source in good))
+            token
+            for token in user.tokens
+            if token.kind == TOKEN or (token.digest in valid and (not token.source or token.source in valid))
         ],
     )
 
@@ -60,29 +60,29 @@ def new_dashboard_token(source: Credential, digest: bytes, now: datetime) -> Tok
     return Token(digest=digest, until=until, used=now, name=name, kind=DASHBOARD, created_at=now, source=source.digest)
 
 
-def with_session(user: User, made: Token, now: datetime) -> User:
+def with_session(user: User, new_session: Token, now: datetime) -> User:
     """Return the user with a new session. At the limit, the least recently used session is evicted."""
     user = prune_sessions(user, now)
     others = user.tokens
-    if len(others) >= MAX_TOKENS and (sessions := [one for one in others if one.kind != TOKEN]):
+    if len(others) >= MAX_TOKENS and (sessions := [token for token in others if token.kind != TOKEN]):
         oldest = min(sessions, key=lambda session: session.used)
-        others = [one for one in others if one is not oldest]
-    return replace(user, tokens=[*others, made])
+        others = [token for token in others if token is not oldest]
+    return replace(user, tokens=[*others, new_session])
 
 
 def record_credential_use(user: User, digests: Collection[bytes], now: datetime) -> User:
     """Update the last-use time of the given credentials. Return `user` itself if they were all recorded recently."""
 
-    def mark_used(known: C) -> C:
-        if known.digest not in digests or now - known.used < USE_RECORD_INTERVAL / 2:
-            return known
-        until = known.until
-        if isinstance(known, Token) and known.kind == DASHBOARD and (source := find_credential(user, known.source)):
+    def mark_used(cred: C) -> C:
+        if cred.digest not in digests or now - cred.used < USE_RECORD_INTERVAL / 2:
+            return cred
+        until = cred.until
+        if isinstance(cred, Token) and cred.kind == DASHBOARD and (source := find_credential(user, cred.source)):
             until = max(until, min(now + SESSION_LIFETIME, source.until))
-        return replace(known, used=now, until=until)
+        return replace(cred, used=now, until=until)
 
-    token, certificate = (one and mark_used(one) for one in (user.token, user.certificate))
-    tokens = [mark_used(one) for one in user.tokens]
+    token, certificate = (item and mark_used(item) for item in (user.token, user.certificate))
+    tokens = [mark_used(item) for item in user.tokens]
     if (token, certificate, tokens) == (user.token, user.certificate, user.tokens):
         return user
     return replace(user, token=token, certificate=certificate, tokens=tokens)

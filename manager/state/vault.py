@@ -40,9 +40,9 @@ class Vault:
         self._current_digest = present
         self.add_keys(key, *others)
 
-    def with_key_selector(self, present: Callable[[], str]) -> Vault:
-        """Return a vault that selects its current key with `present` and shares all keys, including future ones, with this vault."""
-        return Vault(b"", present=present, known=self._keys)
+    def with_key_selector(self, selector: Callable[[], str]) -> Vault:
+        """Return a vault that selects its current key with `selector` and shares all keys, including future ones, with this vault."""
+        return Vault(b"", present=selector, known=self._keys)
 
     def add_keys(self, *keys: bytes) -> None:
         self._keys |= {

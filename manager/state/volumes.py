@@ -38,8 +38,8 @@ def pinned_volume_names(view: View, service: Service, task: Task, spec: TaskSpec
 def single_writer_volume(view: View, service: Service) -> str:
     """Return a pinned volume that the tasks write to, or "". If there is one, old and new tasks must not overlap."""
     container = service.spec.task_template.container_spec
-    found = single_writer_mounts(service.spec.mode, container.mounts if container else ())
-    return next((mount.source for mount in found if _is_pinned(view, service, mount)), "")
+    mounts = single_writer_mounts(service.spec.mode, container.mounts if container else ())
+    return next((mount.source for mount in mounts if _is_pinned(view, service, mount)), "")
 
 
 def local_volume_names(task: Task, spec: TaskSpec) -> list[str]:
@@ -92,37 +92,41 @@ def _is_pinned(view: View, service: Service, mount: Mount) -> bool:
     """Return whether the mount pins tasks to a node. Plain Swarm services opt in through volume labels or the cluster setting."""
     if not has_volume_affinity(service.spec.mode, mount):
         return False
-    wanted = mount.volume_options and placement_labels(mount.volume_options.labels)
+    labels = mount.volume_options and placement_labels(mount.volume_options.labels)
     return (
-        COMPOSE_MODE_LABEL in service.spec.labels or bool(wanted) or any(cluster.homes for cluster in view.all(Cluster))
+        COMPOSE_MODE_LABEL in service.spec.labels or bool(labels) or any(cluster.homes for cluster in view.all(Cluster))
     )
 
 
 def pinned_volume_users(view: View, name: str) -> Iterator[tuple[Service, Mount]]:
     """Yield each service that is pinned to the volume with its mount, ordered by service name."""
-    found = {service.id: service for key in (name, TEMPLATE_KEY) for service in view.find(Service, "volume", key)}
-    for service in sorted(found.values(), key=lambda service: service.spec.name):
+    services = {service.id: service for key in (name, TEMPLATE_KEY) for service in view.find(Service, "volume", key)}
+    for service in sorted(services.values(), key=lambda service: service.spec.name):
         for mount in _matching_mounts(service.spec.task_template, name):
             if not service.pending_delete and _is_pinned(view, service, mount):
                 yield service, mount
 
 
-def colocated_volumes(view: View, home: VolumeHome) -> list[VolumeHome]:
-    """Return the placements that must share a node with `home` because tasks mount them together.
+def colocated_volumes(view: View, placement: VolumeHome) -> list[VolumeHome]:
+    """Return the placements that must share a node with `placement` because tasks mount them together.
 
-    The list includes `home`, and is identical for every volume in it.
+    The list includes `placement`, and is identical for every volume in it.
     """
-    names, left, seen = {home.spec.name}, [home.spec.name], set[tuple[str, str]]()
-    while left:
-        name = left.pop()
+    names, pending, seen = {placement.spec.name}, [placement.spec.name], set[tuple[str, str]]()
+    while pending:
+        name = pending.pop()
         for service, mount in pinned_volume_users(view, name):
-            found = pattern.fullmatch(name) if (pattern := _slot_name_pattern(mount.source)) else None
-            if (key := (service.id, found[1] if found else "")) not in seen:
+            match = pattern.fullmatch(name) if (pattern := _slot_name_pattern(mount.source)) else None
+            if (key := (service.id, match[1] if match else "")) not in seen:
                 seen.add(key)
                 new = _slot_volume_names(view, service, key[1]) - names
                 names |= new
-                left += new
-    return [one for name in sorted(names) if (one := home if name == home.spec.name else find_placement(view, name))]
+                pending += new
+    return [
+        other
+        for name in sorted(names)
+        if (other := placement if name == placement.spec.name else find_placement(view, name))
+    ]
 
 
 def _slot_volume_names(view: View, service: Service, slot: str) -> set[str]:
@@ -133,12 +137,12 @@ def _slot_volume_names(view: View, service: Service, slot: str) -> set[str]:
     slots = (
         {str(task.slot) for task in view.find(Task, "service", service.id) if should_run(task)} if is_all else {slot}
     )
-    return {SLOT_TEMPLATE.sub(one, source) for source in sources for one in slots}
+    return {SLOT_TEMPLATE.sub(index, source) for source in sources for index in slots}
 
 
-def is_primary_available(view: View, home: VolumeHome) -> bool:
+def is_primary_available(view: View, placement: VolumeHome) -> bool:
     """Return whether the primary node is ready and has the volume."""
-    return is_node_ready(view, home.node_id) and _primary_has_volume(view, home)
+    return is_node_ready(view, placement.node_id) and _primary_has_volume(view, placement)
 
 
 def _source_matches(source: str, name: str) -> bool:
@@ -153,9 +157,11 @@ def volumes_matching_source(view: View, source: str) -> set[str]:
     """Return the volume names that a mount source resolves to. A slot template matches only volumes that are already known."""
     if "{{" not in source:
         return {source}
-    had = (name for node in view.all(Node) for name in node.description.volumes or ())
+    reported = (name for node in view.all(Node) for name in node.description.volumes or ())
     return {
-        name for name in (*had, *(home.spec.name for home in view.all(VolumeHome))) if _source_matches(source, name)
+        name
+        for name in (*reported, *(placement.spec.name for placement in view.all(VolumeHome)))
+        if _source_matches(source, name)
     }
 
 
@@ -165,8 +171,8 @@ def _slot_name_pattern(source: str) -> re.Pattern[str] | None:
     first, *others = (re.escape(part) for part in SLOT_TEMPLATE.split(source))
     if not others or "{{" in SLOT_TEMPLATE.sub("", source):
         return None
-    again = r"\1".join(others)
-    return re.compile(rf"{first}(\d+){again}")
+    tail = r"\1".join(others)
+    return re.compile(rf"{first}(\d+){tail}")
 
 
 def desired_placement_spec(view: View, name: str) -> VolumeHomeSpec | None:
@@ -186,16 +192,16 @@ def nodes_with_volume(view: View, name: str, service_id: str) -> frozenset[str]:
 
     If several nodes have a volume of that name and no placement decides, the node on which the service last ran wins.
     """
-    home = find_placement(view, name)
-    if home is not None and home.closed:
+    placement = find_placement(view, name)
+    if placement is not None and placement.closed:
         return NO_ELIGIBLE_NODE
-    if home is not None and home.released:
+    if placement is not None and placement.released:
         return frozenset()
-    if home is not None and (has_replica(view, home) or _primary_has_volume(view, home)):
-        return frozenset((home.node_id,))
-    found = frozenset(node.id for node in view.find(Node, "volume", name))
-    last = (task.node_id for task in view.latest(Task, "service", service_id) if task.node_id in found)
-    return frozenset((one,)) if len(found) > 1 and (one := next(last, "")) else found
+    if placement is not None and (has_replica(view, placement) or _primary_has_volume(view, placement)):
+        return frozenset((placement.node_id,))
+    node_ids = frozenset(node.id for node in view.find(Node, "volume", name))
+    recent = (task.node_id for task in view.latest(Task, "service", service_id) if task.node_id in node_ids)
+    return frozenset((latest,)) if len(node_ids) > 1 and (latest := next(recent, "")) else node_ids
 
 
 def slot_has_data(view: View, service: Service, task: Task) -> bool:
@@ -205,35 +211,37 @@ def slot_has_data(view: View, service: Service, task: Task) -> bool:
     )
 
 
-def has_replica(view: View, home: VolumeHome) -> bool:
+def has_replica(view: View, placement: VolumeHome) -> bool:
     """Return whether another node has a replica, in which case the volume must not be recreated empty."""
-    return any(state.taken != EPOCH and view.get(Node, id) for id, state in home.states.items() if id != home.node_id)
+    return any(
+        state.taken != EPOCH and view.get(Node, id) for id, state in placement.states.items() if id != placement.node_id
+    )
 
 
-def _primary_has_volume(view: View, home: VolumeHome) -> bool:
-    node, name = view.get(Node, home.node_id), home.spec.name
-    told = home.states.get(home.node_id)  # a replica awaiting promotion is not reported as a volume yet
+def _primary_has_volume(view: View, placement: VolumeHome) -> bool:
+    node, name = view.get(Node, placement.node_id), placement.spec.name
+    state = placement.states.get(placement.node_id)  # a replica awaiting promotion is not reported as a volume yet
     return node is not None and (
-        bool(told and told.number) or _may_have_volume(node, name) or _has_task_using_volume(view, node, name)
+        bool(state and state.number) or _may_have_volume(node, name) or _has_task_using_volume(view, node, name)
     )
 
 
 def explain_volume_pinning(view: View, name: str, ids: Iterable[str]) -> str:
     """Explain why a task cannot run elsewhere, as in "volume data is on node db1, which is down"."""
-    home = find_placement(view, name)
-    if home is not None and home.closed:
-        return f"volume {name} moves to {describe_nodes(view, (home.moving,))}"
-    if home is not None and has_replica(view, home) and view.get(Node, home.node_id) is None:
+    placement = find_placement(view, name)
+    if placement is not None and placement.closed:
+        return f"volume {name} moves to {describe_nodes(view, (placement.moving,))}"
+    if placement is not None and has_replica(view, placement) and view.get(Node, placement.node_id) is None:
         return f"volume {name} was on a node that was removed, and a copy takes its place soon"
-    return f"volume {name} is on {describe_nodes(view, ids)}{_describe_failover(view, home) if home else ''}"
+    return f"volume {name} is on {describe_nodes(view, ids)}{_describe_failover(view, placement) if placement else ''}"
 
 
-def _describe_failover(view: View, home: VolumeHome) -> str:
+def _describe_failover(view: View, placement: VolumeHome) -> str:
     """Describe the failover that follows if the primary stays unreachable, or return ""."""
-    what = "a copy" if has_replica(view, home) else "an empty one" if home.spec.anew else ""
+    replacement = "a copy" if has_replica(view, placement) else "an empty one" if placement.spec.anew else ""
     return (
-        f", and {what} takes its place after {home.spec.after // 10**9}s"
-        if what and not is_node_ready(view, home.node_id)
+        f", and {replacement} takes its place after {placement.spec.after // 10**9}s"
+        if replacement and not is_node_ready(view, placement.node_id)
         else ""
     )
 
@@ -245,14 +253,14 @@ def is_node_ready(view: View, id: str) -> bool:
 
 def previous_volume_location(view: View, task: Task, spec: TaskSpec) -> tuple[str, str]:
     """Return a volume name and the node ID of the slot's previous task, if the volume still exists there unused. Otherwise both are ""."""
-    before = [
+    previous = [
         other
         for other in view.find(Task, "slot", base_slot_key(task))
         if other.node_id and other.created_at < task.created_at
     ]
-    node = view.get(Node, max(before, key=lambda other: other.created_at).node_id) if before else None
-    there = (node.description.volumes or ()) if node and not any(map(should_run, before)) else ()
-    return next(((name, node.id) for name in local_volume_names(task, spec) if node and name in there), ("", ""))
+    node = view.get(Node, max(previous, key=lambda other: other.created_at).node_id) if previous else None
+    volumes = (node.description.volumes or ()) if node and not any(map(should_run, previous)) else ()
+    return next(((name, node.id) for name in local_volume_names(task, spec) if node and name in volumes), ("", ""))
 
 
 def find_stranded_volumes(view: View, service: Service) -> Iterator[tuple[Task, str, Node]]:
@@ -273,8 +281,8 @@ def describe_nodes(view: View, ids: Iterable[str]) -> str:
     """Describe nodes and their state, as in "node db1, which is down"."""
     nodes = sorted(filter(None, (view.get(Node, id) for id in ids)), key=node_name)
     states = {node.status.state: None for node in nodes if node.status.state != "ready"}
-    which = f", which {'is' if len(nodes) == 1 else 'are'} {' or '.join(states)}" if states else ""
-    return f"node{'s' if len(nodes) > 1 else ''} {', '.join(map(node_name, nodes))}{which}"
+    suffix = f", which {'is' if len(nodes) == 1 else 'are'} {' or '.join(states)}" if states else ""
+    return f"node{'s' if len(nodes) > 1 else ''} {', '.join(map(node_name, nodes))}{suffix}"
 
 
 def find_placement(view: View, name: str) -> VolumeHome | None:
@@ -297,8 +305,10 @@ def assign_primary(view: View, name: str, node_id: str) -> VolumeHome | None:
 def awaits_volume_move(view: View, service: Service, task: Task) -> bool:
     """Return whether the task stays on its drained node while its data is being moved to another one."""
     spec = task_spec(view, task)
-    found = (find_placement(view, name) for name in (pinned_volume_names(view, service, task, spec) if spec else ()))
-    return any(home.moving and home.node_id == task.node_id for home in found if home)
+    placements = (
+        find_placement(view, name) for name in (pinned_volume_names(view, service, task, spec) if spec else ())
+    )
+    return any(placement.moving and placement.node_id == task.node_id for placement in placements if placement)
 
 
 def _may_have_volume(node: Node, name: str) -> bool:
@@ -307,8 +317,8 @@ def _may_have_volume(node: Node, name: str) -> bool:
 
 def _has_task_using_volume(view: View, node: Node, name: str) -> bool:
     """Return whether a task on the node creates the volume, is about to, or was running at the node's last report."""
-    there = view.find(Task, "node", node.id)
-    for task in (task for task in there if should_run(task) or task.status.state is TaskState.RUNNING):
+    tasks = view.find(Task, "node", node.id)
+    for task in (task for task in tasks if should_run(task) or task.status.state is TaskState.RUNNING):
         service, spec = view.get(Service, task.service_id), task_spec(view, task)
         matching = _matching_mounts(spec, name) if spec else ()
         if service and name in _resolve_names(task, (mount for mount in matching if _is_pinned(view, service, mount))):

@@ -56,12 +56,12 @@ class AuditTrail:
         self._max_size = limits.current_limits().audit_size << 20
         self._max_age = timedelta(days=limits.current_limits().audit_days)
 
-    def add(self, kept: AuditEntry) -> None:
-        self._entries[kept.revision] = kept
-        self._usage_by_caller[_caller_key(kept)].revisions.append(kept.revision)
-        self._adjust_size(kept, 1)
+    def add(self, entry: AuditEntry) -> None:
+        self._entries[entry.revision] = entry
+        self._usage_by_caller[_caller_key(entry)].revisions.append(entry.revision)
+        self._adjust_size(entry, 1)
         while self._size > self._max_size:
-            largest = max(self._usage_by_caller.values(), key=lambda part: part.size)
+            largest = max(self._usage_by_caller.values(), key=lambda usage: usage.size)
             self._drop(self._entries[largest.revisions[0]])
 
     def expire(self, now: datetime) -> None:
@@ -73,20 +73,20 @@ class AuditTrail:
 
     def entries_after(self, revision: int) -> Sequence[AuditEntry]:
         """Return the entries after `revision`, oldest first, in time proportional to their number."""
-        return [*takewhile(lambda kept: kept.revision > revision, reversed(self._entries.values()))][::-1]
+        return [*takewhile(lambda entry: entry.revision > revision, reversed(self._entries.values()))][::-1]
 
     def all(self) -> tuple[AuditEntry, ...]:
         return tuple(self._entries.values())
 
-    def restore(self, received: Iterable[AuditEntry]) -> None:
+    def restore(self, entries: Iterable[AuditEntry]) -> None:
         """Load entries from a snapshot. Older local entries are retained, because snapshots from earlier releases contain none."""
-        newer = [*received]
-        older = [kept for kept in self._entries.values() if not newer or kept.revision < newer[0].revision]
+        newer = [*entries]
+        older = [entry for entry in self._entries.values() if not newer or entry.revision < newer[0].revision]
         self._entries.clear()
         self._usage_by_caller.clear()
         self._size = 0
-        for kept in (*older, *newer):
-            self.add(kept)
+        for entry in (*older, *newer):
+            self.add(entry)
 
     def _drop(self, oldest: AuditEntry) -> None:
         """Remove an entry, which must be the oldest one of its caller."""
@@ -94,17 +94,17 @@ class AuditTrail:
         self._usage_by_caller[_caller_key(oldest)].revisions.popleft()
         self._adjust_size(oldest, -1)
 
-    def _adjust_size(self, kept: AuditEntry, times: int) -> None:
-        size = (len(kept.record) + ENTRY_OVERHEAD) * times
+    def _adjust_size(self, entry: AuditEntry, sign: int) -> None:
+        size = (len(entry.record) + ENTRY_OVERHEAD) * sign
         self._size += size
-        asker = _caller_key(kept)
-        self._usage_by_caller[asker].size += size
-        if not self._usage_by_caller[asker].revisions:
-            del self._usage_by_caller[asker]
+        key = _caller_key(entry)
+        self._usage_by_caller[key].size += size
+        if not self._usage_by_caller[key].revisions:
+            del self._usage_by_caller[key]
 
 
-def _caller_key(kept: AuditEntry) -> _CallerKey:
+def _caller_key(entry: AuditEntry) -> _CallerKey:
     try:
-        return _decode(kept.record)
+        return _decode(entry.record)
     except msgspec.MsgspecError:
         return _CallerKey()

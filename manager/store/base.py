@@ -89,9 +89,9 @@ class ObjectChange(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def object(self) -> StoredObject:
-        found = self.before if self.after is None else self.after
-        assert found is not None
-        return found
+        latest = self.before if self.after is None else self.after
+        assert latest is not None
+        return latest
 
 
 class Event(msgspec.Struct, frozen=True, gc=False):

@@ -53,8 +53,8 @@ _decode_entry = msgspec.msgpack.Decoder(_Entry).decode
 _decode_snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
 
 
-def encode_transaction(changes: Sequence[Change], at: datetime, foreign: UnknownFields, record: bytes = b"") -> bytes:
-    return _encode(_Entry(at, [_pack_change(change, foreign) for change in changes], record=record))
+def encode_transaction(changes: Sequence[Change], at: datetime, unknown: UnknownFields, record: bytes = b"") -> bytes:
+    return _encode(_Entry(at, [_pack_change(change, unknown) for change in changes], record=record))
 
 
 def encode_move(move: StoreMove, at: datetime) -> bytes:
@@ -73,11 +73,11 @@ def decode_transaction(data: bytes) -> Transaction | StoreMove:
 def encode_snapshot(
     revision: int,
     objects: Iterable[StoredObject],
-    foreign: UnknownFields,
-    left: tuple[int, StoreMove] | None = None,
+    unknown: UnknownFields,
+    migration: tuple[int, StoreMove] | None = None,
     trail: Sequence[AuditEntry] = (),
 ) -> bytes:
-    return _encode(_Snapshot(revision, [_encode_object(object, foreign) for object in objects], left, trail))
+    return _encode(_Snapshot(revision, [_encode_object(object, unknown) for object in objects], migration, trail))
 
 
 class Snapshot(NamedTuple):
@@ -95,14 +95,14 @@ def decode_snapshot(data: bytes) -> Snapshot:
     return Snapshot(snapshot.revision, objects, snapshot.left, snapshot.trail)
 
 
-def _encode_object(object: StoredObject, foreign: UnknownFields) -> tuple[str, msgspec.Raw]:
+def _encode_object(object: StoredObject, unknown: UnknownFields) -> tuple[str, msgspec.Raw]:
     kind = type(object).__name__
-    return kind, msgspec.Raw(foreign.encode((kind, object.id), object))
+    return kind, msgspec.Raw(unknown.encode((kind, object.id), object))
 
 
-def _pack_change(change: Change, foreign: UnknownFields) -> _Change:
+def _pack_change(change: Change, unknown: UnknownFields) -> _Change:
     kind, raw = (
-        _encode_object(change.object, foreign) if isinstance(change, Put) else (type(change.object).__name__, _NIL)
+        _encode_object(change.object, unknown) if isinstance(change, Put) else (type(change.object).__name__, _NIL)
     )
     return _Change(kind, change.object.id, change.object.version.index, raw)
 
@@ -114,9 +114,9 @@ def _unpack_change(change: _Change) -> Edit:
     return Edit(kind, change.id, change.version, _DECODERS[change.kind](change.object), bytes(change.object))
 
 
-def _lookup_kind(known: Mapping[str, T], kind: str) -> T:
-    if kind not in known:
+def _lookup_kind(by_kind: Mapping[str, T], kind: str) -> T:
+    if kind not in by_kind:
         raise ShoalError(
             f"the cluster's state has objects of kind {kind}, which this version does not know: upgrade it"
         )
-    return known[kind]
+    return by_kind[kind]

@@ -91,14 +91,18 @@ def task_phases(task: Task) -> Iterable[str]:
     "running", "unhealthy", "complete" or "failed". A task is also "late" if an error blocks it or ended its predecessor, or
     "again" if it is running after such a predecessor.
     """
-    state, wish = task.status.state, task.desired_state
-    wanted = wish.order <= TaskState.COMPLETE.order
+    state, desired = task.status.state, task.desired_state
+    should_run = desired.order <= TaskState.COMPLETE.order
     if state.terminal:
-        over = not wanted or (state is TaskState.COMPLETE and wish is TaskState.COMPLETE)
+        finished = not should_run or (state is TaskState.COMPLETE and desired is TaskState.COMPLETE)
         return (
-            _TERMINAL_PHASES.get(state, ()) if over and wish is not TaskState.REMOVE else ("coming",) if wanted else ()
+            _TERMINAL_PHASES.get(state, ())
+            if finished and desired is not TaskState.REMOVE
+            else ("coming",)
+            if should_run
+            else ()
         )
-    if not wanted:
+    if not should_run:
         return ()
     if state is TaskState.RUNNING:
         phase = "running" if task.status.healthy else "unhealthy"
@@ -112,8 +116,8 @@ _TERMINAL_PHASES = {TaskState.COMPLETE: ("complete",), TaskState.FAILED: ("faile
 
 def phase_keys(task: Task) -> list[str]:
     """Return the task's "phase" index keys: service ID, spec version (or job iteration) and phase."""
-    turn = task.job_iteration or task.spec_version
-    return [f"{task.service_id}.{turn.index}.{phase}" for phase in task_phases(task)] if task.service_id else []
+    generation = task.job_iteration or task.spec_version
+    return [f"{task.service_id}.{generation.index}.{phase}" for phase in task_phases(task)] if task.service_id else []
 
 
 def qualify_service_name(spec: ServiceSpec, name: str) -> str:
@@ -129,8 +133,8 @@ def _dependency_keys(service: Service) -> Iterable[str]:
 
 def networks_of_service(service: Service) -> Iterable[str]:
     """Return the IDs of the networks that the service uses, through its spec or a virtual IP."""
-    wanted = (*service.spec.task_template.networks, *service.spec.networks)
-    return dict.fromkeys((*(n.target for n in wanted), *(vip.network_id for vip in service.endpoint.virtual_ips)))
+    attachments = (*service.spec.task_template.networks, *service.spec.networks)
+    return dict.fromkeys((*(n.target for n in attachments), *(vip.network_id for vip in service.endpoint.virtual_ips)))
 
 
 def claimed_ports(ports: Iterable[PortConfig]) -> Iterator[PortConfig]:
@@ -174,9 +178,9 @@ def _volume_keys(service: Service) -> Iterable[str]:
     return dict.fromkeys(TEMPLATE_KEY if TEMPLATE_KEY in source else source for source in sources if source)
 
 
-def placement_node_ids(home: VolumeHome) -> Iterable[str]:
+def placement_node_ids(placement: VolumeHome) -> Iterable[str]:
     """Return the IDs of the nodes that have, had or will have the volume's data."""
-    return dict.fromkeys(filter(None, (home.node_id, *home.copies, home.moving, *home.states)))
+    return dict.fromkeys(filter(None, (placement.node_id, *placement.copies, placement.moving, *placement.states)))
 
 
 def _retained_file_ids(service: Service) -> Iterable[str]:

@@ -58,15 +58,14 @@ class Log(Protocol):
         """Wait until `is_leader()` equals `wanted`. Always yields to the event loop at least once."""
 
 
-async def wait_for_condition(turned: asyncio.Event, holds: Callable[[], bool]) -> None:
-    """Wait until the event `turned` is set and `holds()` is true, yielding to the event loop at least once.
-
+async def wait_for_condition(event: asyncio.Event, condition: Callable[[], bool]) -> None:
+    """Wait until `event` is set and `condition()` is true, yielding to the event loop at least once.
     A lease expires before its timer fires. Without the yield, a caller that retries in a loop would starve that timer forever.
     """
     while True:
         await asyncio.sleep(0)
-        await turned.wait()
-        if holds():
+        await event.wait()
+        if condition():
             return
 
 

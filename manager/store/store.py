@@ -75,26 +75,26 @@ class StateMachine:
         """Capture a snapshot without the migration marker, to seed a new log."""
         return self._capture(None)
 
-    def _capture(self, left: tuple[int, StoreMove] | None) -> Callable[[], bytes]:
+    def _capture(self, migration: tuple[int, StoreMove] | None) -> Callable[[], bytes]:
         revision, objects = self.tables.revision, tuple(self.tables.objects())
-        foreign, trail = self.unknown_fields.copy(), self.audit_trail.all()
-        return lambda: encode_snapshot(revision, objects, foreign, left, trail)
+        unknown, trail = self.unknown_fields.copy(), self.audit_trail.all()
+        return lambda: encode_snapshot(revision, objects, unknown, migration, trail)
 
     def restore(self, index: int, data: bytes) -> None:
         """Load a snapshot. Watchers receive the difference from the previous state as a single event."""
-        revision, received, left, trail = decode_snapshot(data)
+        revision, objects, migration, trail = decode_snapshot(data)
         self.audit_trail.restore(trail)
         self.unknown_fields = UnknownFields()
-        for object, raw in received:
+        for object, raw in objects:
             self.unknown_fields.capture((type(object).__name__, object.id), raw, object)
-        changes = _diff_objects(self.tables, [object for object, _ in received])
-        for changed in changes:
-            self.tables.set(changed.before, changed.after)
+        changes = _diff_objects(self.tables, [object for object, _ in objects])
+        for change in changes:
+            self.tables.set(change.before, change.after)
         self.tables.revision = revision
         if changes:
             self.watchers.publish(Event(revision, changes))
-        if left is not None:
-            self._mark_migrated(*left)
+        if migration is not None:
+            self._mark_migrated(*migration)
 
     def _mark_migrated(self, index: int, move: StoreMove) -> None:
         self.migration = index, move
@@ -102,10 +102,10 @@ class StateMachine:
 
 
 def _diff_objects(tables: Tables, objects: Sequence[StoredObject]) -> tuple[ObjectChange, ...]:
-    wanted = {(type(o), o.id): o for o in objects}
-    gone = [ObjectChange(o, None) for o in tables.objects() if (type(o), o.id) not in wanted]
-    changed = [ObjectChange(tables[kind].objects.get(id), o) for (kind, id), o in wanted.items()]
-    return (*gone, *(c for c in changed if c.before is None or c.before.version != c.object.version))
+    by_key = {(type(o), o.id): o for o in objects}
+    deleted = [ObjectChange(o, None) for o in tables.objects() if (type(o), o.id) not in by_key]
+    changed = [ObjectChange(tables[kind].objects.get(id), o) for (kind, id), o in by_key.items()]
+    return (*deleted, *(c for c in changed if c.before is None or c.before.version != c.object.version))
 
 
 class StateStore:
@@ -125,11 +125,11 @@ class StateStore:
     async def commit(self, changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         if not changes and not record:
             return self._machine.tables.revision
-        begin = time.perf_counter()
+        start = time.perf_counter()
         revision = await self._log.propose(
             encode_transaction(changes, self._clock(), self._machine.unknown_fields, record), leading=leading
         )
-        self._observe(time.perf_counter() - begin)
+        self._observe(time.perf_counter() - start)
         return revision
 
     def watch(self) -> Watch:

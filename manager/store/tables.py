@@ -113,8 +113,8 @@ class Tables:
         return self._tables[kind]
 
     def set(self, before: StoredObject | None, after: StoredObject | None) -> None:
-        found = after if after is not None else before
-        self._tables[type(found)].set(before, after)
+        latest = after if after is not None else before
+        self._tables[type(latest)].set(before, after)
 
     def objects(self) -> Iterator[StoredObject]:
         for table in self._tables.values():

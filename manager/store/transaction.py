@@ -44,18 +44,18 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
 
 def apply_transaction(tables: Tables, index: int, transaction: Transaction) -> Event:
     """Apply the transaction at revision `index` and return its event. Raises VersionConflict with nothing changed."""
-    done: list[ObjectChange] = []
+    applied: list[ObjectChange] = []
     version = Version(index=index)
     try:
         for edit in transaction.edits:
-            changed = _apply_edit(tables, version, transaction.at, edit)
-            done.append(changed)
+            change = _apply_edit(tables, version, transaction.at, edit)
+            applied.append(change)
     except VersionConflict:
-        for changed in reversed(done):
-            tables.set(changed.after, changed.before)
+        for change in reversed(applied):
+            tables.set(change.after, change.before)
         raise
     tables.revision = index
-    return Event(index, tuple(done))
+    return Event(index, tuple(applied))
 
 
 def _apply_edit(tables: Tables, version: Version, at: datetime, edit: Edit) -> ObjectChange:
@@ -70,13 +70,13 @@ def _apply_edit(tables: Tables, version: Version, at: datetime, edit: Edit) -> O
 
 
 def _check_version(before: StoredObject | None, edit: Edit) -> None:
-    there = before is not None or edit.object is not None  # a deletion requires an existing object
-    if there and edit.version == (before.version.index if before is not None else 0):
+    valid = before is not None or edit.object is not None  # a deletion requires an existing object
+    if valid and edit.version == (before.version.index if before is not None else 0):
         return
     kind = edit.kind.__name__.lower()
-    what = "does not exist any more" if before is None else f"is at version {before.version.index}"
+    state = "does not exist any more" if before is None else f"is at version {before.version.index}"
     raise VersionConflict(
-        f"update out of sequence: {kind} {edit.id} {what}, the change was made on {edit.version}: read it again",
+        f"update out of sequence: {kind} {edit.id} {state}, the change was made on {edit.version}: read it again",
         (kind, edit.id),
     )
 

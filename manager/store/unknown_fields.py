@@ -27,18 +27,18 @@ class UnknownFields:
         self._received.pop(key, None)
         if object is None:
             return
-        known = _encode(object)
-        if known != received:
-            everything, part = _decode(received), _decode(known)
-            if _has_unknown_fields(everything, part):
-                self._received[key] = everything, part
+        encoded = _encode(object)
+        if encoded != received:
+            full, subset = _decode(received), _decode(encoded)
+            if _has_unknown_fields(full, subset):
+                self._received[key] = full, subset
 
     def encode(self, key: ObjectKey, object: msgspec.Struct) -> bytes:
         """Encode the object with its unknown fields restored, except for those whose parent was removed."""
         data = _encode(object)
-        if (found := self._received.get(key)) is None:
+        if (forms := self._received.get(key)) is None:
             return data
-        return _encode(_merge_unknown_fields(_decode(data), *found))
+        return _encode(_merge_unknown_fields(_decode(data), *forms))
 
     def copy(self) -> UnknownFields:
         """Return a copy for a snapshot that is encoded in another thread."""
@@ -47,28 +47,27 @@ class UnknownFields:
         return copied
 
 
-def _has_unknown_fields(everything: Any, part: Any) -> bool:
-    """Return whether `everything` has fields that `part` lacks, ignoring empty and zero values."""
-    if isinstance(everything, dict) and isinstance(part, dict):
+def _has_unknown_fields(full: Any, subset: Any) -> bool:
+    """Return whether `full` has fields that `subset` lacks, ignoring empty and zero values."""
+    if isinstance(full, dict) and isinstance(subset, dict):
         return any(
-            (value and key not in part) or _has_unknown_fields(value, part.get(key))
-            for key, value in everything.items()
+            (value and key not in subset) or _has_unknown_fields(value, subset.get(key)) for key, value in full.items()
         )
-    if isinstance(everything, list) and isinstance(part, list):
-        return any(_has_unknown_fields(one, other) for one, other in zip(everything, part, strict=True))
+    if isinstance(full, list) and isinstance(subset, list):
+        return any(_has_unknown_fields(item, other) for item, other in zip(full, subset, strict=True))
     return False
 
 
-def _merge_unknown_fields(new: Any, everything: Any, part: Any) -> Any:
-    """Return `new` plus the fields of `everything` that `part` lacks. Unchanged subtrees are restored in full."""
-    if new == part:
-        return everything
-    if isinstance(new, dict) and isinstance(everything, dict) and isinstance(part, dict):
-        kept = {key: value for key, value in everything.items() if key not in part}
-        return kept | {
-            key: _merge_unknown_fields(value, everything.get(key), part.get(key)) for key, value in new.items()
+def _merge_unknown_fields(new: Any, full: Any, subset: Any) -> Any:
+    """Return `new` plus the fields of `full` that `subset` lacks. Unchanged subtrees are restored in full."""
+    if new == subset:
+        return full
+    if isinstance(new, dict) and isinstance(full, dict) and isinstance(subset, dict):
+        unknown = {key: value for key, value in full.items() if key not in subset}
+        return unknown | {
+            key: _merge_unknown_fields(value, full.get(key), subset.get(key)) for key, value in new.items()
         }
-    if isinstance(new, list) and isinstance(everything, list) and isinstance(part, list):
-        pairs = list(zip(everything, part, strict=True))
-        return [next((whole for whole, known in pairs if known == item), item) for item in new]
+    if isinstance(new, list) and isinstance(full, list) and isinstance(subset, list):
+        pairs = list(zip(full, subset, strict=True))
+        return [next((original for original, known in pairs if known == item), item) for item in new]
     return new

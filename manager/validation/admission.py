@@ -32,9 +32,9 @@ from manager.validation.version_skew import check_managers_support
 from manager.validation.web import check_routes_available
 
 
-def admit_new_service(view: View, id: str, given: ServiceSpec) -> Service:
+def admit_new_service(view: View, id: str, requested: ServiceSpec) -> Service:
     """Validate a spec and return the new service. Raises InvalidArgument, NotFound, Conflict."""
-    spec = _validate_spec(view, given)
+    spec = _validate_spec(view, requested)
     check_stack_prefix(view, Service, spec.name)
     if view.find(Service, "name", spec.name.lower()):
         raise Conflict(
@@ -46,24 +46,24 @@ def admit_new_service(view: View, id: str, given: ServiceSpec) -> Service:
     return replace(service, job_status=JobStatus(last_execution=view.now)) if is_job(service) else service
 
 
-def admit_service_update(view: View, service: Service, given: ServiceSpec) -> Service:
+def admit_service_update(view: View, service: Service, requested: ServiceSpec) -> Service:
     """Validate a spec and return `service` updated to it. Raises InvalidArgument, NotFound."""
-    spec = _validate_spec(view, given, service.id)
+    spec = _validate_spec(view, requested, service.id)
     if spec.name != service.spec.name:
         raise Unsupported("renaming services is not supported")
     if not is_same_mode(service.spec.mode, spec.mode):
         raise InvalidArgument("service mode change is not allowed")
-    changed = apply_service_spec(service, spec, in_place=_supports_in_place_update(view, service))
-    changed = replace(advance_job_iteration(view, service, changed), previous_spec=service.spec, update_status=None)
-    return with_canary_state(view, service, changed)
+    updated = apply_service_spec(service, spec, in_place=_supports_in_place_update(view, service))
+    updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
+    return with_canary_state(view, service, updated)
 
 
 def _supports_in_place_update(view: View, service: Service) -> bool:
     """Return whether all managers and all nodes that run the service can update the secrets and configs of running tasks."""
     if is_job(service):
         return False
-    at = {task.node_id for task in view.find(Task, "service", service.id) if should_run(task) and task.node_id}
-    nodes = [node for node in view.all(Node) if node.id in at or node.spec.role == "manager"]
+    node_ids = {task.node_id for task in view.find(Task, "service", service.id) if should_run(task) and task.node_id}
+    nodes = [node for node in view.all(Node) if node.id in node_ids or node.spec.role == "manager"]
     return all(ON_CHANGE in node.description.task_fields for node in nodes)
 
 
@@ -85,25 +85,25 @@ def _validate_spec(view: View, spec: ServiceSpec, service_id: str = "") -> Servi
     if spec.schedule:
         check_managers_support(view, SCHEDULES, "schedules")
     spec = apply_traefik_setting(view, spec)
-    asker, service = caller.current(), view.get(Service, service_id)
-    known = service.spec if service else ServiceSpec()
-    if spec.canary and not known.canary:
+    identity, service = caller.current(), view.get(Service, service_id)
+    old = service.spec if service else ServiceSpec()
+    if spec.canary and not old.canary:
         check_managers_support(view, CANARY, "updates with a canary")
-    own = view_for_caller(view, asker, referenced_ids(known))
-    spec = normalize_service_spec(own, spec)
-    check_references(own, spec, known)
+    scoped = view_for_caller(view, identity, referenced_ids(old))
+    spec = normalize_service_spec(scoped, spec)
+    check_references(scoped, spec, old)
     check_published_ports(view, spec, service_id)
     check_routes_available(view, spec, service_id)
     check_service_limits(view, spec, service_id)
-    if (volume := _start_first_conflict(view, spec)) and not _start_first_conflict(view, known):
+    if (volume := _start_first_conflict(view, spec)) and not _start_first_conflict(view, old):
         raise InvalidArgument(
             f"service {spec.name} cannot have the order start-first: two tasks would write to volume {volume} at once. "
             "Use stop-first, or mount the volume read-only"
         )
-    if asker.role != DEPLOY:
+    if identity.role != DEPLOY:
         return spec
-    made = confine_spec(own, spec)
-    return replace(made, confined=known.confined) if made.task_template == known.task_template else made
+    confined = confine_spec(scoped, spec)
+    return replace(confined, confined=old.confined) if confined.task_template == old.task_template else confined
 
 
 def _start_first_conflict(view: View, spec: ServiceSpec) -> str:
@@ -121,16 +121,16 @@ def check_service_limits(view: View, spec: ServiceSpec, service_id: str = "") ->
     completions = (job.total_completions or 0) if job else 0
     limits.check_limit("completions", completions, f"job {spec.name} is to complete {completions} tasks")
     nodes = view.count(Node)
-    known = view.get(Service, service_id)
-    if (volumes := _count_volumes(spec)) > (_count_volumes(known.spec) if known else 0):
+    existing = view.get(Service, service_id)
+    if (volumes := _count_volumes(spec)) > (_count_volumes(existing.spec) if existing else 0):
         limits.check_limit("volumes", volumes, f"service {spec.name} mounts {volumes} volumes")
-    wanted = _max_tasks(spec, nodes)
-    if known is not None and wanted <= _max_tasks(known.spec, nodes):
+    tasks = _max_tasks(spec, nodes)
+    if existing is not None and tasks <= _max_tasks(existing.spec, nodes):
         return
     others = sum(_max_tasks(service.spec, nodes) for service in view.all(Service) if service.id != service_id)
-    beside = f" beside the {others} of other services" if others else ""
-    what = f"service {spec.name} asks for {wanted} tasks{beside} in a cluster of {nodes} node{'s' if nodes > 1 else ''}"
-    limits.check_limit("tasks_per_node", wanted + others, what, times=max(nodes, 1))
+    others_text = f" beside the {others} of other services" if others else ""
+    description = f"service {spec.name} asks for {tasks} tasks{others_text} in a cluster of {nodes} node{'s' if nodes > 1 else ''}"
+    limits.check_limit("tasks_per_node", tasks + others, description, times=max(nodes, 1))
 
 
 def _count_volumes(spec: ServiceSpec) -> int:
@@ -139,5 +139,5 @@ def _count_volumes(spec: ServiceSpec) -> int:
 
 
 def _max_tasks(spec: ServiceSpec, nodes: int) -> int:
-    number = spec.autoscale.max if spec.autoscale else desired_replicas(spec.mode)
-    return nodes if number is None else number
+    count = spec.autoscale.max if spec.autoscale else desired_replicas(spec.mode)
+    return nodes if count is None else count

@@ -49,7 +49,7 @@ def _check_scale_to_zero(spec: ServiceSpec, rule: Autoscale) -> None:
         raise InvalidArgument(
             "invalid autoscale: without tasks, only a url or a web address can say when one is needed: set min to 1"
         )
-    if any(address.tls == TLS_PASSTHROUGH for address in explicit_routes(spec)):
+    if any(route.tls == TLS_PASSTHROUGH for route in explicit_routes(spec)):
         raise InvalidArgument("invalid autoscale: connections with tls=passthrough bring no task back: set min to 1")
 
 
@@ -82,20 +82,19 @@ def _metric_host(rule: Autoscale) -> str:
     return url.hostname
 
 
-def check_manual_scaling(service: Service, given: ServiceSpec, seen: int) -> None:
+def check_manual_scaling(service: Service, spec: ServiceSpec, version: int) -> None:
     """Raise Conflict if a client changes the replica count of an autoscaled service.
-
-    A client whose version `seen` predates the last scaling is only echoing a stale count, so it is not rejected.
+    A client whose version of the service predates the last scaling is only echoing a stale count, so it is not rejected.
     """
     rule = service.spec.autoscale
     if (
         rule
-        and given.autoscale
-        and seen > service.scaled_at
-        and desired_replicas(given.mode) != desired_replicas(service.spec.mode)
+        and spec.autoscale
+        and version > service.scaled_at
+        and desired_replicas(spec.mode) != desired_replicas(service.spec.mode)
     ):
         raise Conflict(
-            f"the number of tasks of service {given.name} follows the load, from {rule.min} to {rule.max}: change these by "
-            f"`shoal service update --autoscale min=N,max=N {given.name}`, or end it by `--autoscale none`",
+            f"the number of tasks of service {spec.name} follows the load, from {rule.min} to {rule.max}: change these by "
+            f"`shoal service update --autoscale min=N,max=N {spec.name}`, or end it by `--autoscale none`",
             ("service", service.id),
         )

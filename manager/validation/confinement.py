@@ -69,21 +69,21 @@ _NAME_PREFIX_ERROR = "is not called as a stack of yours: what you create has the
 _ALLOWED_SECURITY_OPTIONS = ("no-new-privileges", "no-new-privileges:true", "no-new-privileges=true")
 
 
-def authorize_changes(view: View, changes: Iterable[Change], asker: Caller) -> None:
+def authorize_changes(view: View, changes: Iterable[Change], identity: Caller) -> None:
     """Raise Forbidden if the caller is not allowed to make these changes to the state in `view`."""
-    if asker.role != DEPLOY:
+    if identity.role != DEPLOY:
         return
-    made = [*changes]
-    new = {change.object.id: change.object for change in made if isinstance(change, Put)}
-    rules = _ConfinementPolicy(view, new, asker)
-    for change in made:
+    all_changes = [*changes]
+    new = {change.object.id: change.object for change in all_changes if isinstance(change, Put)}
+    policy = _ConfinementPolicy(view, new, identity)
+    for change in all_changes:
         kind: type[Any] = type(change.object)
         before = view.get(kind, change.object.id)
         for object in (before, change.object if isinstance(change, Put) else None):
             if object is not None:
-                rules.check_owner(object)
+                policy.check_owner(object)
         if isinstance(change, Put):
-            rules.check_change(before, change.object)
+            policy.check_change(before, change.object)
 
 
 def check_stack_prefix(view: View, kind: type[Any], name: str) -> None:
@@ -91,12 +91,15 @@ def check_stack_prefix(view: View, kind: type[Any], name: str) -> None:
 
     This prevents users from taking other stacks' names or probing whether they exist.
     """
-    asker = caller.current()
-    if caller_owns_name(view, asker, name):
+    identity = caller.current()
+    if caller_owns_name(view, identity, name):
         return
-    if not view_for_caller(view, asker).find(kind, "name", name.lower()):
-        what = kind.__name__.lower()
-        raise Forbidden(f"{what} {name} {_NAME_PREFIX_ERROR}: user {asker.name} {_describe_role(asker)}", (what, name))
+    if not view_for_caller(view, identity).find(kind, "name", name.lower()):
+        kind_name = kind.__name__.lower()
+        raise Forbidden(
+            f"{kind_name} {name} {_NAME_PREFIX_ERROR}: user {identity.name} {_describe_role(identity)}",
+            (kind_name, name),
+        )
 
 
 def confine_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
@@ -113,17 +116,17 @@ def confine_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, confined=True, task_template=template, networks=networks if spec.networks else [])
 
 
-def check_stack_access(name: str, asker: Caller) -> None:
+def check_stack_access(name: str, identity: Caller) -> None:
     """Raise Forbidden if the caller is a deploy user without access to the stack."""
-    if asker.role == DEPLOY and name not in asker.stacks:
-        raise Forbidden(f"stack {name} is not yours: user {asker.name} {_describe_role(asker)}", ("stack", name))
+    if identity.role == DEPLOY and name not in identity.stacks:
+        raise Forbidden(f"stack {name} is not yours: user {identity.name} {_describe_role(identity)}", ("stack", name))
 
 
-def confinement_violation(view: View, template: TaskSpec | None, asker: Caller) -> str:
+def confinement_violation(view: View, template: TaskSpec | None, identity: Caller) -> str:
     """Describe the first setting in `template` that the caller is not allowed to use, or return ""."""
-    if asker.role != DEPLOY or template is None:
+    if identity.role != DEPLOY or template is None:
         return ""
-    return next(_ConfinementPolicy(view, {}, asker).template_violations(template), "")
+    return next(_ConfinementPolicy(view, {}, identity).template_violations(template), "")
 
 
 class _ConfinementPolicy:
@@ -147,9 +150,9 @@ class _ConfinementPolicy:
         """Raise Forbidden if the changed object would have access outside the caller's stacks."""
         match after:
             case Service():
-                known = explicit_routes(before.spec) if isinstance(before, Service) else ()
-                for address in explicit_routes(after.spec):
-                    if address not in known and (reason := self._route_violation(address)):
+                old_routes = explicit_routes(before.spec) if isinstance(before, Service) else ()
+                for route in explicit_routes(after.spec):
+                    if route not in old_routes and (reason := self._route_violation(route)):
                         raise self._forbidden_error(after, reason)
                 if isinstance(before, Service):
                     self._check_container_access(before, after)
@@ -178,18 +181,18 @@ class _ConfinementPolicy:
             ):
                 raise self._forbidden_error(after, f"{reason}, so only an admin can set its autoscale url or metric")
 
-    def _route_violation(self, address: WebRoute) -> str:
+    def _route_violation(self, route: WebRoute) -> str:
         """Return why the route needs an admin's permission, or "". The owner of a route receives all traffic sent to it."""
-        if address.raw:
+        if route.raw:
             return "may not have lines of the proxy's own configuration in its web addresses"
-        if address.login:
-            return f"may not have nodes ask {address.login} about its visitors"
+        if route.login:
+            return f"may not have nodes ask {route.login} about its visitors"
         users = self._view.find(User, "name", self._caller.name)
         allowed = [pattern for user in users for pattern in user.spec.web]
         allowed += [
-            f"*.{stack.lower().replace('_', '-')}.{ending}" for stack in self._caller.stacks for ending in PRIVATE_TLDS
+            f"*.{stack.lower().replace('_', '-')}.{tld}" for stack in self._caller.stacks for tld in PRIVATE_TLDS
         ]
-        for name in (address.host, *address.also):
+        for name in (route.host, *route.also):
             if not any(name == pattern or (pattern[:2] == "*." and name.endswith(pattern[1:])) for pattern in allowed):
                 return f"may not have the web address {name} (an admin allows it by `shoal user update {self._caller.name} --web {name}`)"
         return ""
@@ -220,10 +223,14 @@ class _ConfinementPolicy:
             yield from self._reference_violations(Config, id)
 
     def _reference_violations(self, kind: type[Any], id: str) -> Iterator[str]:
-        found = self._pending_objects.get(id) or self._view.get(kind, id)
-        if isinstance(found, kind) and not is_shared(found) and self._owners.owner_of(found) not in self._caller.stacks:
+        target = self._pending_objects.get(id) or self._view.get(kind, id)
+        if (
+            isinstance(target, kind)
+            and not is_shared(target)
+            and self._owners.owner_of(target) not in self._caller.stacks
+        ):
             yield (
-                f"may not use {kind.__name__.lower()} {found.spec.name}, which is of no stack of yours "
+                f"may not use {kind.__name__.lower()} {target.spec.name}, which is of no stack of yours "
                 f"(an admin opens it to all stacks by the label {SHARED_LABEL})"
             )
 
@@ -254,17 +261,17 @@ class _ConfinementPolicy:
         )
 
 
-def _describe_role(asker: Caller) -> str:
-    return f"has the role {DEPLOY} for {', '.join(asker.stacks)}"
+def _describe_role(identity: Caller) -> str:
+    return f"has the role {DEPLOY} for {', '.join(identity.stacks)}"
 
 
 def _container_violations(container: ContainerSpec) -> Iterator[str]:
-    for name, free in ALLOWED_CONTAINER_VALUES.items():
-        if (value := getattr(container, name)) not in free:
+    for name, allowed in ALLOWED_CONTAINER_VALUES.items():
+        if (value := getattr(container, name)) not in allowed:
             yield f"may not have {name.replace('_', ' ')}" + (f" {value}" if isinstance(value, str) else "")
     added = {f"CAP_{name.upper().removeprefix('CAP_')}" for name in container.capability_add}
-    if more := sorted(added.difference(DEFAULT_CAPABILITIES)):
-        yield f"may not have the capabilities {', '.join(more)}"
+    if extra := sorted(added.difference(DEFAULT_CAPABILITIES)):
+        yield f"may not have the capabilities {', '.join(extra)}"
     if container.privileges is not None and _weakens_security(container.privileges):
         yield "may not change the seccomp profile, AppArmor or SELinux"
     if any(option not in _ALLOWED_SECURITY_OPTIONS for option in container.security_opt):
@@ -275,18 +282,18 @@ def _container_violations(container: ContainerSpec) -> Iterator[str]:
         yield "may not have privileged hooks"
 
 
-def _weakens_security(given: Privileges) -> bool:
-    modes = [part.mode for part in (given.seccomp, given.app_armor) if part is not None]
-    return bool(given.selinux_context or given.credential_spec or set(modes) - {"", "default"})
+def _weakens_security(privileges: Privileges) -> bool:
+    modes = [part.mode for part in (privileges.seccomp, privileges.app_armor) if part is not None]
+    return bool(privileges.selinux_context or privileges.credential_spec or set(modes) - {"", "default"})
 
 
 def _log_driver_violations(driver: Driver) -> Iterator[str]:
     """Check a log driver. An empty name selects the node's default, which may write to logs shared with host processes."""
     if driver.name not in ALLOWED_LOG_DRIVERS:
         yield f"may not send its output elsewhere by the log driver {driver.name}"
-    free = _LOG_METADATA_OPTIONS if driver.name in ("json-file", "local") else ()
-    if more := [name for name in driver.options if name not in free and not _LOG_SIZE_OPTIONS.fullmatch(name)]:
-        yield f"may not have the log options {', '.join(more)}: only sizes and numbers, and with json-file and local tag, labels and env"
+    allowed = _LOG_METADATA_OPTIONS if driver.name in ("json-file", "local") else ()
+    if extra := [name for name in driver.options if name not in allowed and not _LOG_SIZE_OPTIONS.fullmatch(name)]:
+        yield f"may not have the log options {', '.join(extra)}: only sizes and numbers, and with json-file and local tag, labels and env"
 
 
 def _mount_violations(mount: Mount) -> Iterator[str]:

@@ -54,17 +54,17 @@ def _check_image(image: str) -> None:
 
 def check_file_targets(kind: str, references: Iterable[tuple[str, str, FileTarget | None]]) -> None:
     """Check that secret or config references are complete and have distinct target files."""
-    taken: dict[str, str] = {}
+    by_file: dict[str, str] = {}
     for name, id, file in references:
         if not name or not id:
             raise InvalidArgument(f"malformed {kind} reference")
         if file is None or not file.name:
             raise InvalidArgument(f"malformed file based {kind} reference, no file target provided")
-        if file.name in taken:
+        if file.name in by_file:
             raise InvalidArgument(
-                f"{kind} references '{taken[file.name]}' and '{name}' have a conflicting target: '{file.name}'"
+                f"{kind} references '{by_file[file.name]}' and '{name}' have a conflicting target: '{file.name}'"
             )
-        taken[file.name] = name
+        by_file[file.name] = name
 
 
 def _check_privileges(privileges: Privileges) -> None:
@@ -74,14 +74,14 @@ def _check_privileges(privileges: Privileges) -> None:
 
 def _check_dns_and_hosts(spec: ContainerSpec) -> None:
     dns = spec.dns_config or DNSConfig()
-    for what, texts in (
+    for label, texts in (
         ("DNS server", dns.nameservers),
         ("DNS search domain", dns.search),
         ("DNS option", dns.options),
         ("host", spec.hosts),
     ):
         for text in texts:
-            check_single_line(what, text)
+            check_single_line(label, text)
 
 
 def _check_mounts(mounts: list[Mount]) -> None:
@@ -147,8 +147,8 @@ def _check_health(health: HealthConfig) -> None:
 
 def _check_extensions(spec: ContainerSpec) -> None:
     """Check Shoal's extensions to Docker's ContainerSpec. The worker checks that devices and runtimes exist on its node."""
-    for fault in _extension_errors(spec):
-        raise InvalidArgument(f"ContainerSpec: {fault}")
+    for error in _extension_errors(spec):
+        raise InvalidArgument(f"ContainerSpec: {error}")
     check_single_line("domain name", spec.domainname)
 
 
@@ -172,15 +172,15 @@ def _extension_errors(spec: ContainerSpec) -> Iterator[str]:
 
 def _namespace_errors(spec: ContainerSpec) -> Iterator[str]:
     """Yield invalid namespace modes. A service cannot join another container's namespace, which exists on one node only."""
-    for name, mode, known in (
+    for name, mode, allowed in (
         ("IPC", spec.ipc_mode, ("none", "private", "shareable", "host")),
         ("PID", spec.pid_mode, ("private", "host")),
         ("user namespace", spec.userns_mode, ("host",)),
         ("UTS", spec.uts_mode, ("host",)),
         ("cgroup namespace", spec.cgroupns_mode, ("private", "host")),
     ):
-        if mode and mode not in known:
-            yield f"invalid {name} mode {mode!r}: a service takes {', '.join(known)}"
+        if mode and mode not in allowed:
+            yield f"invalid {name} mode {mode!r}: a service takes {', '.join(allowed)}"
 
 
 def _resource_errors(spec: ContainerSpec) -> Iterator[str]:

@@ -31,10 +31,10 @@ def check_network_unused(view: View, network: Network) -> None:
         user = redact_if_hidden(view, tasks[0], f"task {tasks[0].id}")
         raise Forbidden(f"network {network.id} is in use by {user}", ("network", network.id))
     for node, container in attached_containers(view, network):
-        # it belongs to no stack
-        who = "a container" if caller.current().role == DEPLOY else f"container {container[:12]}"
-        where = f"on node {node.description.hostname}"
-        raise Forbidden(f"network {network.id} is in use by {who} {where}", ("network", network.id))
+        # A standalone container belongs to no stack, so deploy users do not see its ID.
+        subject = "a container" if caller.current().role == DEPLOY else f"container {container[:12]}"
+        location = f"on node {node.description.hostname}"
+        raise Forbidden(f"network {network.id} is in use by {subject} {location}", ("network", network.id))
 
 
 def is_network_unused(view: View, network: Network) -> bool:
@@ -55,8 +55,8 @@ def attached_containers(view: View, network: Network) -> Iterator[tuple[Node, st
 
 def check_file_unused(view: View, kind: str, name: str, id: str) -> None:
     """Raise InvalidArgument, naming the services that use the secret or config. Unfinished tasks of older versions count too."""
-    holding = [service for service in view.find(Service, "held", id) if service_uses_file(view, service, kind, id)]
-    users = {redact_if_hidden(view, service, service.spec.name) for service in holding}
+    services = [service for service in view.find(Service, "held", id) if service_uses_file(view, service, kind, id)]
+    users = {redact_if_hidden(view, service, service.spec.name) for service in services}
     if users:
         plural = "services" if len(users) > 1 else "service"
         raise InvalidArgument(f"{kind} '{name}' is in use by the following {plural}: {', '.join(sorted(users))}")

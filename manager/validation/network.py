@@ -80,12 +80,12 @@ def _check_vni(view: View, options: dict[str, str]) -> None:
 
 def _check_wireguard_ports(view: View) -> None:
     """Check that no service publishes a node's WireGuard port, which is reserved only while an encrypted network exists."""
-    taken = {(p.protocol, p.published_port): service for service, p in all_published_ports(view, "")}
-    for protocol, number, what in reserved_ports(view, encrypts=True):
-        if service := taken.get((protocol, number)):
-            whose = redact_if_hidden(view, service, f"service '{service.spec.name}'")
+    published = {(p.protocol, p.published_port): service for service, p in all_published_ports(view, "")}
+    for protocol, number, purpose in reserved_ports(view, encrypts=True):
+        if service := published.get((protocol, number)):
+            owner = redact_if_hidden(view, service, f"service '{service.spec.name}'")
             raise Conflict(
-                f"port '{number}/{protocol}' is published by {whose}, and an encrypted network needs it for {what}: "
+                f"port '{number}/{protocol}' is published by {owner}, and an encrypted network needs it for {purpose}: "
                 "publish another one, or change the nodes' wireguard-port"
             )
 
@@ -94,10 +94,10 @@ def _check_pool(pool: IPAMPool, taken: Sequence[tuple[Subnet, str]]) -> Subnet:
     subnet = _parse_subnet(pool.subnet)
     if subnet.num_addresses < 4:
         raise InvalidArgument(f"invalid subnet {pool.subnet}: it is too small for a network")
-    for other, whose in taken:
+    for other, owner in taken:
         if subnet.overlaps(other):
             raise Conflict(
-                f"invalid subnet {pool.subnet}: Pool overlaps with other one on this address space ({whose})"
+                f"invalid subnet {pool.subnet}: Pool overlaps with other one on this address space ({owner})"
             )
     if pool.ip_range and not _is_subnet_of(_parse_subnet(pool.ip_range), subnet):
         raise InvalidArgument(f"invalid range {pool.ip_range}: it is not inside of subnet {pool.subnet}")

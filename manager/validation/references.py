@@ -46,33 +46,33 @@ def normalize_service_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
     The task template's networks are authoritative. If the client set the legacy top-level field, they are mirrored there. Raises
     InvalidArgument, NotFound.
     """
-    given = spec.task_template.networks or spec.networks
-    networks = [_resolve_attachment(view, spec, attachment) for attachment in given]
+    requested = spec.task_template.networks or spec.networks
+    networks = [_resolve_attachment(view, spec, attachment) for attachment in requested]
     targets = [attachment.target for attachment in networks]
     if len(set(targets)) < len(targets):
         raise InvalidArgument("invalid networks: a network is named twice")
     template = replace(spec.task_template, networks=networks, runtime="container")
-    web = [_resolve_route_files(view, address) for address in normalize_routes(spec.web)]
+    web = [_resolve_route_files(view, route) for route in normalize_routes(spec.web)]
     spec = replace(spec, task_template=template, mode=_with_job_defaults(spec.mode), web=web)
     return replace(spec, networks=networks if spec.networks else [])
 
 
-def _resolve_route_files(view: View, address: WebRoute) -> WebRoute:
+def _resolve_route_files(view: View, route: WebRoute) -> WebRoute:
     """Return the route with its secret and config names resolved to IDs."""
     return replace(
-        address,
-        certificate=address.certificate and _resolve_id(view, Secret, address.certificate),
-        accounts=address.accounts and _resolve_id(view, Secret, address.accounts),
-        errors={status: _resolve_id(view, Config, name) for status, name in address.errors.items()},
+        route,
+        certificate=route.certificate and _resolve_id(view, Secret, route.certificate),
+        accounts=route.accounts and _resolve_id(view, Secret, route.accounts),
+        errors={status: _resolve_id(view, Config, name) for status, name in route.errors.items()},
     )
 
 
 def _resolve_id(view: View, kind: type[FileT], name: str) -> str:
-    found = find_object(view, kind, name)
-    if found is None:
-        what = kind.__name__.lower()
-        raise InvalidArgument(f"{what} not found: {name}", (what, name))
-    return found.id
+    file = find_object(view, kind, name)
+    if file is None:
+        kind_name = kind.__name__.lower()
+        raise InvalidArgument(f"{kind_name} not found: {name}", (kind_name, name))
+    return file.id
 
 
 def _with_job_defaults(mode: ServiceMode) -> ServiceMode:
@@ -93,8 +93,8 @@ def referenced_ids(spec: ServiceSpec) -> set[str]:
     return {*networks, *referenced_secret_ids(template), *referenced_config_ids(template), *route_file_ids(spec)}
 
 
-def check_references(view: View, spec: ServiceSpec, known: ServiceSpec) -> None:
-    """Check that the objects that `spec` references are visible in `view`. `known` is the spec being updated.
+def check_references(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
+    """Check that the objects that `spec` references are visible in `view`. `old` is the spec being updated.
 
     An object pending deletion matches by ID only, because a replacement may have taken its name.
     """
@@ -108,7 +108,7 @@ def check_references(view: View, spec: ServiceSpec, known: ServiceSpec) -> None:
         if config is None or not (config.pending_delete or config.spec.name == config_reference.config_name):
             name = config_reference.config_name
             raise InvalidArgument(f"config not found: {name}", ("config", name))
-    if (port := _unroutable_port(view, spec)) and not _unroutable_port(view, known):
+    if (port := _unroutable_port(view, spec)) and not _unroutable_port(view, old):
         raise InvalidArgument(
             f"port {port.published_port or port.target_port} cannot be published: the service's tasks are on their node's own "
             "network, where what they listen on is open without it. Leave the port out, or put the service on an overlay network"
@@ -177,13 +177,13 @@ def _check_single_task(spec: ServiceSpec, address: str) -> None:
 def _check_static_ip(spec: ServiceSpec, network: Network, address: str) -> None:
     _check_single_task(spec, address)
     try:
-        wished = ipaddress.ip_address(address)
+        ip = ipaddress.ip_address(address)
         # a new network has only its requested pools
         pools = network.ipam.config or (network.spec.ipam.config if network.spec.ipam else ())
-        found = any(wished in ipaddress.ip_network(pool.subnet) for pool in pools if pool.subnet)
+        in_subnet = any(ip in ipaddress.ip_network(pool.subnet) for pool in pools if pool.subnet)
     except ValueError:
         raise InvalidArgument(f"invalid address {address!r} on network {network.spec.name}") from None
-    if not found:
+    if not in_subnet:
         raise InvalidArgument(f"invalid address {address}: it is in no subnet of network {network.spec.name}")
 
 
@@ -196,33 +196,35 @@ def reserved_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, st
     for node in view.all(Node):
         name = node_name(node)
         manager = node.manager_status.addr if node.manager_status else ""
-        for address, what in ((manager, "the manager"), (node.description.peers, "the images for other nodes")):
+        for address, purpose in ((manager, "the manager"), (node.description.peers, "the images for other nodes")):
             if (port := address.rpartition(":")[2]).isdigit():
-                yield "tcp", int(port), f"{what} on node {name}"
-        if encrypts and (secure := node.description.wireguard):
-            yield "udp", secure.port, f"what is encrypted for node {name}"
+                yield "tcp", int(port), f"{purpose} on node {name}"
+        if encrypts and (wireguard := node.description.wireguard):
+            yield "udp", wireguard.port, f"what is encrypted for node {name}"
 
 
 def check_published_ports(view: View, spec: ServiceSpec, service_id: str = "") -> None:
     """Check that the published ports are free. `service_id` is the service being updated."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else []
-    wanted = {port_key(port): port.publish_mode for port in claimed_ports(ports)}
-    if not wanted:
+    requested = {port_key(port): port.publish_mode for port in claimed_ports(ports)}
+    if not requested:
         return
-    for protocol, number, what in reserved_ports(
+    for protocol, number, purpose in reserved_ports(
         view, encrypts=any(network.encrypted for network in view.all(Network))
     ):
-        if f"{number}/{protocol}" in wanted:
-            raise InvalidArgument(f"port '{number}/{protocol}' is already in use by the cluster itself: {what}")
-    others = [other for key in wanted for other in view.find(Service, "port", key) if other.id != service_id]
-    mine = view.get(Service, service_id)
-    known = {port_key(port) for port in ports_of_service(mine)} if mine else set()
-    check_proxy_port_conflict(view, {key for key, mode in wanted.items() if mode == "ingress" and key not in known})
+        if f"{number}/{protocol}" in requested:
+            raise InvalidArgument(f"port '{number}/{protocol}' is already in use by the cluster itself: {purpose}")
+    others = [other for key in requested for other in view.find(Service, "port", key) if other.id != service_id]
+    existing = view.get(Service, service_id)
+    old_keys = {port_key(port) for port in ports_of_service(existing)} if existing else set()
+    check_proxy_port_conflict(
+        view, {key for key, mode in requested.items() if mode == "ingress" and key not in old_keys}
+    )
     for service, port in ((other, port) for other in others for port in ports_of_service(other)):
-        mode = wanted.get(port_key(port))
+        mode = requested.get(port_key(port))
         if mode is None or (mode == "host" and port.publish_mode == "host"):
             continue
-        how = "an ingress port" if port.publish_mode == "ingress" else "a host-published port"
-        whose = redact_if_hidden(view, service, f"service '{service.spec.name}' ({service.id})")
-        text = f"port '{port.published_port}' is already in use by {whose} as {how}"
+        usage = "an ingress port" if port.publish_mode == "ingress" else "a host-published port"
+        owner = redact_if_hidden(view, service, f"service '{service.spec.name}' ({service.id})")
+        text = f"port '{port.published_port}' is already in use by {owner} as {usage}"
         raise InvalidArgument(text, ("service", service.id))

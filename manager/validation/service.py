@@ -43,8 +43,8 @@ def _check_dependencies(spec: ServiceSpec) -> None:
     names = [dependency.service for dependency in spec.depends_on]
     for name, count in Counter(names).items():
         if not name or count > 1:
-            what = f"names {name} {count} times" if name else "needs the names of services"
-            raise InvalidArgument(f"ServiceSpec: DependsOn {what}")
+            problem = f"names {name} {count} times" if name else "needs the names of services"
+            raise InvalidArgument(f"ServiceSpec: DependsOn {problem}")
     for dependency in spec.depends_on:
         if dependency.condition not in DEPENDENCY_CONDITIONS:
             raise InvalidArgument(
@@ -74,8 +74,8 @@ def check_task(task: TaskSpec) -> None:
 
 def _check_mode(spec: ServiceSpec) -> None:
     mode = spec.mode
-    given = [m for m in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job) if m is not None]
-    if len(given) > 1:
+    modes = [m for m in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job) if m is not None]
+    if len(modes) > 1:
         raise InvalidArgument("invalid service mode: a service has one mode only")
     if mode.replicated_job and mode.replicated_job.max_concurrent == 0:
         raise InvalidArgument("invalid service mode: MaxConcurrent of a job must be at least 1")
@@ -157,20 +157,20 @@ def _check_canary(spec: ServiceSpec) -> None:
         raise InvalidArgument("update-then cannot be negative")
 
 
-def _check_update(what: str, config: UpdateConfig | None, *, rollback: bool) -> None:
+def _check_update(kind: str, config: UpdateConfig | None, *, rollback: bool) -> None:
     if config is None:
         return
     if config.delay < 0:
-        raise InvalidArgument(f"TaskSpec: {what}-delay cannot be negative")
+        raise InvalidArgument(f"TaskSpec: {kind}-delay cannot be negative")
     if config.monitor < 0:
-        raise InvalidArgument(f"TaskSpec: {what}-monitor cannot be negative")
+        raise InvalidArgument(f"TaskSpec: {kind}-monitor cannot be negative")
     if not 0 <= config.max_failure_ratio <= 1:
-        raise InvalidArgument(f"TaskSpec: {what}-maxfailureratio cannot be less than 0 or bigger than 1")
+        raise InvalidArgument(f"TaskSpec: {kind}-maxfailureratio cannot be less than 0 or bigger than 1")
     actions = ("", "pause", "continue", *(["rollback"] if rollback else ()))
     if config.failure_action not in actions:
-        raise InvalidArgument(f"unrecognized {what} failure action {config.failure_action}")
+        raise InvalidArgument(f"unrecognized {kind} failure action {config.failure_action}")
     if config.order not in ("", "stop-first", "start-first"):
-        raise InvalidArgument(f"unrecognized {what} order {config.order}")
+        raise InvalidArgument(f"unrecognized {kind} order {config.order}")
 
 
 def _check_endpoint(spec: EndpointSpec) -> None:
@@ -193,34 +193,34 @@ def _check_endpoint(spec: EndpointSpec) -> None:
         raise InvalidArgument("EndpointSpec: duplicate published ports provided")
 
 
-def _check_host_ip(port: PortConfig, shown: str) -> None:
+def _check_host_ip(port: PortConfig, prefix: str) -> None:
     if port.publish_mode != "host":
         raise InvalidArgument(
-            f"{shown}: an address is for mode host: in mode ingress a port is open at all addresses of all nodes"
+            f"{prefix}: an address is for mode host: in mode ingress a port is open at all addresses of all nodes"
         )
     try:
         ip_address(port.host_ip)
     except ValueError:
-        raise InvalidArgument(f"{shown}: {port.host_ip!r} is no IP address") from None
+        raise InvalidArgument(f"{prefix}: {port.host_ip!r} is no IP address") from None
 
 
 def _check_port_routing(port: PortConfig) -> None:
     """Check a port's routing options: policy, PROXY protocol, host IP and health port."""
-    shown = f"invalid port {port.published_port}:{port.target_port}"
+    prefix = f"invalid port {port.published_port}:{port.target_port}"
     if port.policy not in ("", "local"):
-        raise InvalidArgument(f"{shown}: policy is local, or none for tasks on all nodes, not {port.policy!r}")
+        raise InvalidArgument(f"{prefix}: policy is local, or none for tasks on all nodes, not {port.policy!r}")
     if port.proxy_protocol not in ("", "v1", "v2"):
-        raise InvalidArgument(f"{shown}: proxy-protocol is v1 or v2, not {port.proxy_protocol!r}")
+        raise InvalidArgument(f"{prefix}: proxy-protocol is v1 or v2, not {port.proxy_protocol!r}")
     if port.host_ip:
-        _check_host_ip(port, shown)
+        _check_host_ip(port, prefix)
     if port.publish_mode == "host" and (port.policy or port.proxy_protocol):
-        what = "policy=local" if port.policy else "proxy-protocol"
+        option = "policy=local" if port.policy else "proxy-protocol"
         raise InvalidArgument(
-            f"{shown}: {what} is for mode ingress: with mode=host a port leads to one task, which sees the client anyway"
+            f"{prefix}: {option} is for mode ingress: with mode=host a port leads to one task, which sees the client anyway"
         )
     if port.proxy_protocol and port.protocol != "tcp":
-        raise InvalidArgument(f"{shown}: the PROXY protocol is for tcp, not for {port.protocol}")
+        raise InvalidArgument(f"{prefix}: the PROXY protocol is for tcp, not for {port.protocol}")
     if port.health_port and port.policy != "local":
-        raise InvalidArgument(f"{shown}: a health port needs policy=local: without it, every node answers")
+        raise InvalidArgument(f"{prefix}: a health port needs policy=local: without it, every node answers")
     if not 0 <= port.health_port <= MAX_PORT:
-        raise InvalidArgument(f"{shown}: health port {port.health_port} is not from 1 to {MAX_PORT}")
+        raise InvalidArgument(f"{prefix}: health port {port.health_port} is not from 1 to {MAX_PORT}")

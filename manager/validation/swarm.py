@@ -31,33 +31,33 @@ class InitRequest(Spec, frozen=True, kw_only=True):
 
 def with_cluster_defaults(spec: ClusterSpec) -> ClusterSpec:
     """Replace zeros with defaults, because clients send 0 for options that the user did not set."""
-    ca, dispatcher, raft, known = spec.ca_config, spec.dispatcher, spec.raft, RaftConfig()
+    ca, dispatcher, raft, defaults = spec.ca_config, spec.dispatcher, spec.raft, RaftConfig()
     return replace(
         spec,
         ca_config=replace(ca, node_cert_expiry=ca.node_cert_expiry or CAConfig().node_cert_expiry),
         dispatcher=dispatcher if dispatcher.heartbeat_period else DispatcherConfig(),
         raft=replace(
             raft,
-            election_tick=raft.election_tick or known.election_tick,
-            heartbeat_tick=raft.heartbeat_tick or known.heartbeat_tick,
-            snapshot_interval=raft.snapshot_interval or known.snapshot_interval,
+            election_tick=raft.election_tick or defaults.election_tick,
+            heartbeat_tick=raft.heartbeat_tick or defaults.heartbeat_tick,
+            snapshot_interval=raft.snapshot_interval or defaults.snapshot_interval,
         ),
     )
 
 
-def check_init_request(given: InitRequest) -> None:
-    check_cluster_spec(with_cluster_defaults(given.spec))
-    if given.availability not in ("", "active", "pause", "drain"):
-        raise InvalidArgument(f"invalid Availability: {given.availability!r}: use active, pause or drain")
-    if given.data_path_port and not 1024 <= given.data_path_port <= 49151:
-        raise InvalidArgument(f"invalid data path port {given.data_path_port}: use 1024 to 49151, or 0 for 4789")
-    for pool in given.default_addr_pool:
+def check_init_request(request: InitRequest) -> None:
+    check_cluster_spec(with_cluster_defaults(request.spec))
+    if request.availability not in ("", "active", "pause", "drain"):
+        raise InvalidArgument(f"invalid Availability: {request.availability!r}: use active, pause or drain")
+    if request.data_path_port and not 1024 <= request.data_path_port <= 49151:
+        raise InvalidArgument(f"invalid data path port {request.data_path_port}: use 1024 to 49151, or 0 for 4789")
+    for pool in request.default_addr_pool:
         try:
             network = ip_network(pool)
         except ValueError as error:
             raise InvalidArgument(f"invalid default address pool {pool!r}: {error}") from None
-        if not network.prefixlen <= (given.subnet_size or 24) <= 29:
-            raise InvalidArgument(f"invalid subnet size {given.subnet_size}: it does not fit pool {pool}")
+        if not network.prefixlen <= (request.subnet_size or 24) <= 29:
+            raise InvalidArgument(f"invalid subnet size {request.subnet_size}: it does not fit pool {pool}")
 
 
 def check_cluster_spec(spec: ClusterSpec) -> None:

@@ -75,41 +75,41 @@ def find_outdated_manager(view: View, field: str) -> str:
     return min(older, key=lambda m: m.engine.engine_version == NODE_VERSION).hostname if older else ""
 
 
-def check_managers_support(view: View, field: str, what: str) -> None:
-    """Raise Conflict if a manager lacks the feature `field`. `what` names the feature in the message."""
+def check_managers_support(view: View, field: str, label: str) -> None:
+    """Raise Conflict if a manager lacks the feature `field`. `label` names the feature in the message."""
     if older := find_outdated_manager(view, field):
-        raise Conflict(f"manager {older} is of an earlier release, which knows no {what}: upgrade it first")
+        raise Conflict(f"manager {older} is of an earlier release, which knows no {label}: upgrade it first")
 
 
-def describe_unreadable_objects(view: View, known: Collection[str]) -> str:
-    """Describe the objects that a manager with only the `known` features cannot read, such as "users (anna, bert)", or return ""."""
-    found = []
-    for kind, field, what in GATED_KINDS:
-        if field not in known and (names := [one.spec.name for one in view.all(kind)]):
-            found.append(f"{what} ({summarize_names(names)})")
-    return " and ".join(found)
+def describe_unreadable_objects(view: View, features: Collection[str]) -> str:
+    """Describe the objects that a manager with only these features cannot read, such as "users (anna, bert)", or return ""."""
+    parts = []
+    for kind, field, label in GATED_KINDS:
+        if field not in features and (names := [item.spec.name for item in view.all(kind)]):
+            parts.append(f"{label} ({summarize_names(names)})")
+    return " and ".join(parts)
 
 
-def describe_ignored_settings(view: View, known: Collection[str]) -> str:
-    """Describe the settings that a manager with only the `known` features would silently ignore, such as "schedules (backup)"."""
-    found = []
-    for field, what, has in _GATED_SERVICE_FEATURES:
-        if field not in known and (names := [one.spec.name for one in view.all(Service) if has(one.spec)]):
-            found.append(f"{what} ({summarize_names(names)})")
-    if REBALANCING not in known and any(one.rebalances or one.rebalancing for one in view.all(Cluster)):
-        found.append("rebalancing (swarm update --rebalance)")
-    return " and ".join(found)
+def describe_ignored_settings(view: View, features: Collection[str]) -> str:
+    """Describe the settings that a manager with only these features would silently ignore, such as "schedules (backup)"."""
+    parts = []
+    for field, label, uses in _GATED_SERVICE_FEATURES:
+        if field not in features and (names := [item.spec.name for item in view.all(Service) if uses(item.spec)]):
+            parts.append(f"{label} ({summarize_names(names)})")
+    if REBALANCING not in features and any(item.rebalances or item.rebalancing for item in view.all(Cluster)):
+        parts.append("rebalancing (swarm update --rebalance)")
+    return " and ".join(parts)
 
 
 def has_emptied_gated_kind(view: View, event: Event) -> bool:
     """Return whether the event deleted the last object of a gated kind, which now remains only in the log."""
-    gone: set[Any] = {type(changed.before) for changed in event.changes if changed.after is None}
-    return any(later.kind in gone and not view.count(later.kind) for later in GATED_KINDS)
+    deleted: set[Any] = {type(change.before) for change in event.changes if change.after is None}
+    return any(gated.kind in deleted and not view.count(gated.kind) for gated in GATED_KINDS)
 
 
-def check_new_manager(view: View, who: str, known: Collection[str]) -> None:
+def check_new_manager(view: View, subject: str, features: Collection[str]) -> None:
     """Raise Conflict if a prospective manager could not read the state, or would ignore service settings as the leader."""
     if text := " and ".join(
-        filter(None, (describe_unreadable_objects(view, known), describe_ignored_settings(view, known)))
+        filter(None, (describe_unreadable_objects(view, features), describe_ignored_settings(view, features)))
     ):
-        raise Conflict(f"{who} is of an earlier release, which knows no {text}: upgrade it first, or remove them")
+        raise Conflict(f"{subject} is of an earlier release, which knows no {text}: upgrade it first, or remove them")

@@ -19,15 +19,15 @@ _REMOVED_MESSAGE = f"Running containers continue, and all data stays in {DEFAULT
 
 def main(argv: Sequence[str]) -> int:
     """Run the setup. If a step fails, print the error and return 1; completed steps stay, and the next run continues from there."""
-    wanted = _parser().parse_args(argv)
+    args = _parser().parse_args(argv)
     try:
-        todo = [*(steps.plan_removal() if wanted.remove else steps.plan_install())]
-        if not wanted.yes:
-            _print_plan(todo, remove=wanted.remove)
+        plan = [*(steps.plan_removal() if args.remove else steps.plan_install())]
+        if not args.yes:
+            _print_plan(plan, remove=args.remove)
             return 0
         if os.geteuid() != 0:
             raise ShoalError("setup needs root")
-        for step in todo:
+        for step in plan:
             _print_line(f"+ {step.text}")
             step.do()
     except (ShoalError, OSError) as error:
@@ -35,7 +35,7 @@ def main(argv: Sequence[str]) -> int:
         return 1
     _print_line(
         _REMOVED_MESSAGE
-        if wanted.remove
+        if args.remove
         else _INSTALLED_MESSAGE
         if steps.SYSTEMD_RUN_DIR.is_dir()
         else _no_systemd_message()
@@ -56,20 +56,20 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _print_plan(todo: Sequence[steps.SetupStep], *, remove: bool) -> None:
-    if not remove and (lacking := requirements.missing_requirements()):
+def _print_plan(plan: Sequence[steps.SetupStep], *, remove: bool) -> None:
+    if not remove and (missing := requirements.missing_requirements()):
         _print_line("Missing on this machine:")
-        for need in lacking:
-            _print_line(f"  {need.name:18}{need.purpose}")
+        for requirement in missing:
+            _print_line(f"  {requirement.name:18}{requirement.purpose}")
     if not remove and (owner := steps.shoald_path().stat().st_uid):
         _print_line(
             f"{steps.shoald_path()} belongs to user {owner}, who can become root by changing it: better install Shoal as root."
         )
-    if todo:
+    if plan:
         _print_line(
             f"Nothing is done yet. `{steps.shoald_path()} setup {'--remove ' if remove else ''}--yes`, as root, does:"
         )
-        for step in todo:
+        for step in plan:
             _print_line(f"  {step.text}")
     else:
         _print_line("Nothing is left to do.")

@@ -34,14 +34,14 @@ class SetupStep(NamedTuple):
 
 def plan_install() -> Iterator[SetupStep]:
     """Yield the setup steps. Raises ShoalError if packages are missing and the host has no supported package manager."""
-    if lacking := requirements.missing_requirements():
-        if not (command := requirements.install_command(lacking)):
-            names = ", ".join(need.name for need in lacking)
+    if missing := requirements.missing_requirements():
+        if not (command := requirements.install_command(missing)):
+            names = ", ".join(item.name for item in missing)
             raise ShoalError(f"this machine lacks {names}, and has neither apt-get nor dnf: install them first")
         if command[0] == "apt-get":
             yield _package_manager_step("apt-get", "update")
         yield _package_manager_step(*command)
-        if SYSTEMD_RUN_DIR.is_dir() and any(need.name == "haproxy" for need in lacking):
+        if SYSTEMD_RUN_DIR.is_dir() and any(item.name == "haproxy" for item in missing):
             yield _command_step("systemctl", "disable", "--now", "haproxy.service")  # shoald runs its own HAProxy
     if not _has_group():
         yield _command_step("groupadd", "--system", DEFAULT_GROUP)
@@ -71,12 +71,14 @@ def _kernel_limit_steps() -> Iterator[SetupStep]:
 
     This is done only under systemd: a host without it may be a container that shares its kernel.
     """
-    kept = SYSCTL_FILE.read_text() if SYSCTL_FILE.exists() else ""
+    current = SYSCTL_FILE.read_text() if SYSCTL_FILE.exists() else ""
     low = [limit for limit in kernel_limits.KERNEL_LIMITS if limit.is_low()]
     text = "".join(
-        f"{limit.name} = {limit.least}\n" for limit in kernel_limits.KERNEL_LIMITS if limit in low or limit.name in kept
+        f"{limit.name} = {limit.least}\n"
+        for limit in kernel_limits.KERNEL_LIMITS
+        if limit in low or limit.name in current
     )
-    if text != kept:
+    if text != current:
         yield SetupStep(f"write {SYSCTL_FILE}", lambda: _write(SYSCTL_FILE, text))
     for limit in low:
         yield SetupStep(f"sysctl {limit.name}={limit.least}", partial(_set_sysctl, limit))
@@ -91,8 +93,8 @@ def _set_sysctl(limit: kernel_limits.KernelLimit) -> None:
 
 def shoald_path() -> Path:
     """Return the absolute path of this installation's shoald, which does not depend on the caller's environment."""
-    beside = Path(sys.executable).with_name("shoald")
-    return beside if beside.exists() else Path(shutil.which(sys.argv[0]) or sys.argv[0]).absolute()
+    sibling = Path(sys.executable).with_name("shoald")
+    return sibling if sibling.exists() else Path(shutil.which(sys.argv[0]) or sys.argv[0]).absolute()
 
 
 def render_unit(shoald: Path) -> str:
@@ -119,15 +121,15 @@ def _package_manager_step(*command: str) -> SetupStep:
     """Return a package manager step that prints one line per package, or the full output on failure."""
 
     def run_step() -> None:
-        said = []
+        output = []
         with _spawn(command, shown=False) as process:
             for line in process.stdout or ():
-                said.append(line)
+                output.append(line)
                 if package := _PACKAGE_PROGRESS.match(line):
                     sys.stdout.write(f"  {package['name']}\n")
                     sys.stdout.flush()
         if process.returncode:
-            sys.stderr.writelines(said)
+            sys.stderr.writelines(output)
         _check_exit_code(command, process.returncode)
 
     return SetupStep(" ".join(command), run_step)

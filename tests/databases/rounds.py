@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import TypeVar
 
 from examples.lab.layout import LabError
@@ -52,9 +53,8 @@ class RoundRunner:
         names = [name for name, one in world.volumes().items() if one["Home"] == host]
         before = {name: world.started(name) for name in names}
         for name, since in before.items():
-            wait(
-                lambda: world.has_copy(name, without=host, since=since), f"{name} has a copy", timeout=_RECOVERY_TIMEOUT
-            )  # noqa: B023
+            has_replica = partial(world.has_copy, name, without=host, since=since)
+            wait(has_replica, f"{name} has a replica", timeout=_RECOVERY_TIMEOUT)
         for loss in self._random.choice(HOST_LOSS_FAULTS).split(" and "):
             self._begin(loss, host)
         for name, since in before.items():

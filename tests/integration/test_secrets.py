@@ -25,7 +25,10 @@ SECRET_SOURCES = (
     *("service", "build", "login", "wrong-login", "cache", "file", "passphrase"),
     *("git", "git-token", "add", "import", "context", "proxy", "stack", "stack-file"),
 )
-FILE_SERVER_SCRIPT = "mkdir /srv; echo x >/srv/file; cd /srv; echo FROM busybox >Dockerfile; tar -cf x.tar *; exec httpd -f -p 127.0.0.1:8099 -h /srv"
+FILE_SERVER_SCRIPT = (
+    "mkdir /srv; echo x >/srv/file; cd /srv; echo FROM busybox >Dockerfile; "
+    "tar -cf x.tar *; exec httpd -f -p 127.0.0.1:8099 -h /srv"
+)
 SCANNED_API_PATHS = (
     *("info", "version", "events?since=0&until=1", "system/df", "images/json?all=1", "containers/json?all=1"),
     *("networks", "volumes", "services", "tasks", "nodes", "secrets", "configs", "shoal/v1/registry/usage", "metrics"),

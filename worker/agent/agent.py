@@ -21,8 +21,7 @@ from worker.agent.reconciler import Reconciler
 
 class Agent:
     """Runs this node's tasks.
-
-    `outbox` receives every status change, and `removed` is called after each stop or removal. See Executor for `drained`.
+    `outbox` receives every status change, and `on_removed` is called after each stop or removal. See Executor for `drained`.
     """
 
     def __init__(
@@ -60,12 +59,12 @@ class Agent:
 
     async def watch(self) -> None:
         """Feed container changes to the reconciler until canceled."""
-        async for task_id, seen in self._host.watch():
-            self._dispatch(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
+        async for task_id, observed in self._host.watch():
+            self._dispatch(self._reconciler.observe(task_id, observed, datetime.now(UTC)))
 
-    async def _report_and_drain(self, task_id: str, seen: ObservedContainer) -> None:
+    async def _report_and_drain(self, task_id: str, observed: ObservedContainer) -> None:
         """Report the container's state, and wait until load balancing reflects it."""
-        self._dispatch(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
+        self._dispatch(self._reconciler.observe(task_id, observed, datetime.now(UTC)))
         await self._wait_drained()
 
     def networks_in_use(self) -> set[str]:
@@ -74,12 +73,10 @@ class Agent:
 
     async def get_container_id(self, task_id: str, *, wait: bool) -> str | None:
         """Return the ID of the task's container if it has started, otherwise None. With `wait`, wait for it to start."""
-        while (
-            (found := self._reconciler.started_container_id(task_id)) is None and wait and task_id in self._reconciler
-        ):
+        while (id := self._reconciler.started_container_id(task_id)) is None and wait and task_id in self._reconciler:
             self._state_changed.clear()
             await self._state_changed.wait()
-        return found
+        return id
 
     async def wait_until_empty(self) -> None:
         """Wait until all tasks have been removed, after an empty assignment."""
@@ -87,9 +84,9 @@ class Agent:
             self._state_changed.clear()
             await self._state_changed.wait()
 
-    def _on_action_done(self, done: ActionResult) -> None:
-        self._dispatch(self._reconciler.finish_action(done, datetime.now(UTC)))
-        if done.action.kind in (ActionKind.STOP, ActionKind.REMOVE):
+    def _on_action_done(self, result: ActionResult) -> None:
+        self._dispatch(self._reconciler.finish_action(result, datetime.now(UTC)))
+        if result.action.kind in (ActionKind.STOP, ActionKind.REMOVE):
             self._on_task_removed()
 
     def _dispatch(self, actions: list[TaskAction]) -> None:

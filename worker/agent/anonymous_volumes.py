@@ -38,8 +38,8 @@ class SlotVolumes:
 
         None means that they are removed with it, as in Swarm.
         """
-        given = task.service_annotations or {}
-        if COMPOSE_MODE_LABEL not in given or task.fresh:
+        annotations = task.service_annotations or {}
+        if COMPOSE_MODE_LABEL not in annotations or task.fresh:
             return None
         slot = f"{task.service_id}.{task.slot or task.node_id}"
         labels = {
@@ -47,23 +47,23 @@ class SlotVolumes:
             VERSION_LABEL: str(task.spec_version.index),
             SERVICE_NAME_LABEL: service_name(task),
         }
-        if STACK_LABEL in given:
-            labels[STACK_LABEL] = given[STACK_LABEL]
-        before = self._slot_containers(slot)
-        if any(_keeps_running(container, assignments) for container in before):
+        if STACK_LABEL in annotations:
+            labels[STACK_LABEL] = annotations[STACK_LABEL]
+        previous = self._slot_containers(slot)
+        if any(_keeps_running(container, assignments) for container in previous):
             return InheritedStorage(labels)
-        names = self._inheritable_volumes(slot, before, int(given.get(VOLUMES_RENEWED_LABEL, 0)))
-        return InheritedStorage(labels, names, _find_same_spec_container(before, task, assignments))
+        names = self._inheritable_volumes(slot, previous, int(annotations.get(VOLUMES_RENEWED_LABEL, 0)))
+        return InheritedStorage(labels, names, _find_same_spec_container(previous, task, assignments))
 
-    def _inheritable_volumes(self, slot: str, before: Sequence[Container], since: int) -> dict[str, str]:
+    def _inheritable_volumes(self, slot: str, previous: Sequence[Container], since: int) -> dict[str, str]:
         """Return the slot's latest anonymous volumes by mount path, excluding those from service versions before `since`."""
-        found = {}
+        by_path = {}
         for volume in sorted(self._volumes.list(), key=lambda volume: volume.created_at):
             if (labels := volume.labels or {}).get(SLOT_LABEL) == slot:
-                found[labels[MOUNT_PATH_LABEL]] = volume.name
-        for container in before[-1:]:
-            found |= {point.destination: point.name for point in container.record.mounts if point.type == "volume"}
-        return {path: name for path, name in found.items() if self._is_inheritable(name, since)}
+                by_path[labels[MOUNT_PATH_LABEL]] = volume.name
+        for container in previous[-1:]:
+            by_path |= {point.destination: point.name for point in container.record.mounts if point.type == "volume"}
+        return {path: name for path, name in by_path.items() if self._is_inheritable(name, since)}
 
     def _is_inheritable(self, name: str, since: int) -> bool:
         with suppress(NotFound):
@@ -74,38 +74,38 @@ class SlotVolumes:
     def _slot_containers(self, slot: str) -> list[Container]:
         """Return the slot's containers, with the one that ran most recently last."""
         service, _, number = slot.partition(".")
-        found = (one for one in self._containers.list() if one.labels.get(SERVICE_LABEL) == service)
-        return sorted((one for one in found if one.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=_last_run_key)
+        matches = (c for c in self._containers.list() if c.labels.get(SERVICE_LABEL) == service)
+        return sorted((c for c in matches if c.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=_last_run_key)
 
     async def remove_container(self, container: Container) -> None:
         """Remove the container, and those of its volumes that a later task has replaced.
 
         The latest ones stay, as with `docker compose`.
         """
-        kept = [point for point in container.record.mounts if SLOT_LABEL in point.labels]
-        slot = self._slot_containers(kept[0].labels[SLOT_LABEL]) if kept else [container]
+        slot_mounts = [point for point in container.record.mounts if SLOT_LABEL in point.labels]
+        slot = self._slot_containers(slot_mounts[0].labels[SLOT_LABEL]) if slot_mounts else [container]
         later = {(p.destination, p.name) for other in slot[slot.index(container) + 1 :] for p in other.record.mounts}
         await self._containers.remove(container.id, force=True, volumes=True)
-        for point in kept:
-            if any(place == point.destination and name != point.name for place, name in later):
+        for point in slot_mounts:
+            if any(path == point.destination and name != point.name for path, name in later):
                 with suppress(NotFound, Conflict):
                     await self._volumes.remove(point.name)
 
 
-def _find_same_spec_container(before: Iterable[Container], task: Task, assignments: Assignments) -> str:
+def _find_same_spec_container(previous: Iterable[Container], task: Task, assignments: Assignments) -> str:
     """Return the ID of the newest container with the same task spec, or "". Its writable layer includes those of its predecessors."""
-    tasks = ((container, assignments.tasks.get(container.labels[TASK_LABEL])) for container in before)
+    tasks = ((container, assignments.tasks.get(container.labels[TASK_LABEL])) for container in previous)
     same = [container for container, other in tasks if other is not None and other.spec == task.spec]
     return max(same, key=lambda container: container.record.created).id if same else ""
 
 
 def _last_run_key(container: Container) -> tuple[bool, float]:
-    ended = container.state.finished_at
-    return container.running, ended.timestamp() if ended else 0.0
+    finished = container.state.finished_at
+    return container.running, finished.timestamp() if finished else 0.0
 
 
 def _keeps_running(container: Container, assignments: Assignments) -> bool:
     """Return whether the container's task is meant to keep running."""
     task = assignments.tasks.get(container.labels[TASK_LABEL])
-    wanted = task is not None and task.desired_state.order <= TaskState.COMPLETE.order
-    return wanted and (container.state.status == "created" or container.is_alive)
+    should_run = task is not None and task.desired_state.order <= TaskState.COMPLETE.order
+    return should_run and (container.state.status == "created" or container.is_alive)

@@ -28,9 +28,7 @@ BackupPlansCallback = Callable[[Mapping[str, VolumeHome], Mapping[str, Target]],
 
 class AssignmentProcessor:
     """Distributes assignments to the node's components.
-
-    `hold` receives the registry content to keep, `leave` the volumes to remove, and `plan` the placements and targets for
-    backups.
+    Its three callbacks receive the registry content to keep, the volumes to remove, and the placements and targets for backups.
     """
 
     def __init__(
@@ -105,19 +103,19 @@ class AssignmentProcessor:
 
     async def endpoints_applied(self) -> AsyncIterator[int]:
         """Yield the sequence number up to which service endpoints are programmed, whenever they change during a session."""
-        told = 0
+        reported = 0
         while True:
             await self._progress.wait()
             self._progress.clear()
             session, sequence = self._processed_position
             await self._services.wait_programmed()
-            if session == self._assignment_set.session and self._assignment_set.endpoints_sequence > told:
-                told = sequence
+            if session == self._assignment_set.session and self._assignment_set.endpoints_sequence > reported:
+                reported = sequence
                 yield sequence
 
     async def _process(self) -> None:
         async with self._lock:
-            current, confirmed, taken = (
+            current, confirmed, position = (
                 self._assignment_set.current,
                 self._assignment_set.confirmed,
                 (self._assignment_set.session, self._assignment_set.sequence),
@@ -131,7 +129,7 @@ class AssignmentProcessor:
             self._services.update(current, confirmed=confirmed)
             if self._lease is not None:
                 self._lease.set_desired(current.homes.values())
-            self._processed_position = taken
+            self._processed_position = position
             self._progress.set()
             if self._volumes is not None:
                 current = self._volumes.set_desired(current)

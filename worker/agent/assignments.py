@@ -54,8 +54,8 @@ class AssignmentSet:
 
         It blocks, so run it in a thread, and only one at a time. If it raises OSError, the next save includes its changes.
         """
-        news, self._unsaved_updates = self._unsaved_updates, []
-        return partial(self._journal.save, _persistable_subset(self.current), news)
+        updates, self._unsaved_updates = self._unsaved_updates, []
+        return partial(self._journal.save, _persistable_subset(self.current), updates)
 
     def digest(self) -> str:
         """Return the digest to send in Hello, or "" if the set may be incomplete (secrets do not survive a restart)."""
@@ -94,9 +94,9 @@ class AssignmentSet:
 
     def _queue_for_journal(self, message: Incremental) -> None:
         removed = {kind: ids for kind, ids in message.removed.items() if kind in PERSISTED_KINDS}
-        kept = replace(message, changed=_persistable_subset(message.changed), removed=removed)
-        if self._unsaved_updates is not None and (removed or kept.changed != Assignments()):
-            self._unsaved_updates.append(kept)
+        update = replace(message, changed=_persistable_subset(message.changed), removed=removed)
+        if self._unsaved_updates is not None and (removed or update.changed != Assignments()):
+            self._unsaved_updates.append(update)
 
 
 def _persistable_subset(assignments: Assignments) -> Assignments:
@@ -110,6 +110,6 @@ def _merge(current: Assignments, message: Incremental) -> Assignments:
         changed, removed = getattr(message.changed, kind), message.removed.get(kind, ())
         if changed or removed:
             objects = merged[kind] = {**getattr(current, kind), **changed}
-            for gone in removed:
-                objects.pop(gone, None)
+            for key in removed:
+                objects.pop(key, None)
     return replace(current, **merged)

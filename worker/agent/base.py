@@ -64,8 +64,8 @@ class TaskHost(Protocol):
     def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
         """Yield (task ID, container state) after each change. The state is None if the container was removed."""
 
-    def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
-        """Register `lead`, which receives a container's state when a user stops or restarts it, and waits until load balancing
+    def on_manual_stop(self, callback: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
+        """Register a callback that receives a container's state when a user stops or restarts it, and waits until load balancing
         reflects it.
         """
 

@@ -93,15 +93,21 @@ class ManagerSession:
     async def run(self) -> None:
         self._assignment_set.load()
         self._lease.set_desired(self._assignment_set.current.homes.values())
-        found = await self._host.observe()
+        containers = await self._host.observe()
         async with asyncio.TaskGroup() as group:
             services = ServiceNetworks(self._networks, lambda: agent.networks_in_use(), self._membership.data_path)
             self._on_data_path_changed = services.request_resync
-            self._drainer = draining = ConnectionDrainer(services.wait_programmed, self._outbox.wait_sent)
+            self._drainer = drainer = ConnectionDrainer(services.wait_programmed, self._outbox.wait_sent)
             agent = Agent(
-                self._host, found, self._outbox, group, services.request_resync, draining.wait_drained, self._metrics
+                self._host,
+                containers,
+                self._outbox,
+                group,
+                services.request_resync,
+                drainer.wait_drained,
+                self._metrics,
             )
-            intake = AssignmentProcessor(
+            processor = AssignmentProcessor(
                 self._assignment_set,
                 agent,
                 services,
@@ -116,16 +122,16 @@ class ManagerSession:
             group.create_task(self._lease.run(), name="lease")
             group.create_task(agent.watch(), name="watch containers")
             group.create_task(services.run(), name="service networks")
-            group.create_task(intake.run(), name="take assignments up")
+            group.create_task(processor.run(), name="take assignments up")
             if self._usage is not None:
                 group.create_task(self._usage.run(), name="count what is used")
             if self._volumes is not None:
                 group.create_task(self._volumes.run(), name="volumes that move")
             while True:
-                await self._run_until_reset(agent, intake)
+                await self._run_until_reset(agent, processor)
                 if self._removal_requested.is_set():
                     self._drainer.leave_cluster()
-                    await intake.remove_all_tasks()
+                    await processor.remove_all_tasks()
                     self._removal_requested.clear()
                     self._removal_done.set()
 
@@ -140,43 +146,43 @@ class ManagerSession:
         self._removal_requested.set()
         await self._removal_done.wait()
 
-    async def _run_until_reset(self, agent: Agent, intake: AssignmentProcessor) -> None:
+    async def _run_until_reset(self, agent: Agent, processor: AssignmentProcessor) -> None:
         """Keep a session open until the node's identity or cluster changes, or its tasks are to be removed."""
         await _race(
-            self._membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, intake)
+            self._membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, processor)
         )
         log.info("the node starts again as a new one", node=self._membership.node_id)
         self._assignment_set.mark_unconfirmed()
         self._outbox.clear()
 
-    async def _keep_connected(self, agent: Agent, intake: AssignmentProcessor) -> None:
+    async def _keep_connected(self, agent: Agent, processor: AssignmentProcessor) -> None:
         dialer, node_id = ManagerDialer(self._membership.managers, self._connect), self._membership.node_id
         while True:
-            link = await dialer.dial()
+            conn = await dialer.dial()
             try:
-                log.info("session begins", manager=link.address)
+                log.info("session begins", manager=conn.address)
                 self._metrics.sessions += 1
                 self._metrics.connected = True
-                self._connection = link
-                await self._run_session(link, agent, intake, dialer)
+                self._connection = conn
+                await self._run_session(conn, agent, processor, dialer)
             except* SESSION_ERRORS as errors:
-                self._log_session_end(link, errors.exceptions[0], node_id)
+                self._log_session_end(conn, errors.exceptions[0], node_id)
             finally:
                 self._metrics.connected = False
                 self._connection = None
                 self._drainer.end_session()
-                await link.close()
+                await conn.close()
             _reraise_cancellation()
 
-    def _log_session_end(self, link: ManagerConnection, error: BaseException, node_id: str) -> None:
+    def _log_session_end(self, conn: ManagerConnection, error: BaseException, node_id: str) -> None:
         """Log why a session ended. Lost connections are routine; errors such as a refusal are logged once as a warning."""
-        tell = log.warning if isinstance(error, ShoalError) and str(error) != self._last_error else log.info
+        emit = log.warning if isinstance(error, ShoalError) and str(error) != self._last_error else log.info
         self._last_error = str(error)
         if isinstance(error, SessionRefused):
             self._record_refusal(node_id, self._last_error)
-        tell("session ended", manager=link.address, error=self._last_error)
+        emit("session ended", manager=conn.address, error=self._last_error)
 
-    async def _connect(self, address: str, limit: float) -> ManagerConnection:
+    async def _connect(self, address: str, timeout: float) -> ManagerConnection:
         if self._sharing is not None:
             await self._sharing.wait_for_address()
         hello = wire.Hello(
@@ -188,7 +194,7 @@ class ManagerSession:
             instance=self._instance,
         )
         try:
-            return await connect_to_manager(address, hello, self._membership.client_context(), limit)
+            return await connect_to_manager(address, hello, self._membership.client_context(), timeout)
         except SessionRefused as error:
             self._record_refusal(hello.node_id, error.message)
             raise
@@ -241,52 +247,54 @@ class ManagerSession:
         self._networks.record_keys_sent(description.wireguard)
 
     async def _run_session(
-        self, link: ManagerConnection, agent: Agent, intake: AssignmentProcessor, dialer: ManagerDialer
+        self, conn: ManagerConnection, agent: Agent, processor: AssignmentProcessor, dialer: ManagerDialer
     ) -> None:
         """Exchange messages with the manager. Raises Unavailable or ConnectionError when the session ends."""
         self._assignment_set.begin_session()
-        link.heartbeat_timestamp, link.on_leader_ack = self._lease.heartbeat_timestamp, intake.record_leader_ack
+        conn.heartbeat_timestamp, conn.on_leader_ack = self._lease.heartbeat_timestamp, processor.record_leader_ack
         async with asyncio.TaskGroup() as group:
-            logs = LogSender(self._host, agent, group, link.send)
+            logs = LogSender(self._host, agent, group, conn.send)
             group.create_task(
-                link.send_heartbeats(self._describe_node, self._urgent_fields, self._on_description_sent), name="beat"
+                conn.send_heartbeats(self._describe_node, self._urgent_fields, self._on_description_sent), name="beat"
             )
-            group.create_task(link.monitor_liveness(lambda: len(self._membership.managers()) > 1), name="listen")
-            group.create_task(self._send_statuses(link), name="send statuses")
+            group.create_task(conn.monitor_liveness(lambda: len(self._membership.managers()) > 1), name="listen")
+            group.create_task(self._send_statuses(conn), name="send statuses")
             if self._sharing is not None:
-                group.create_task(self._sharing.locator.serve(link.send), name="shared cache")
+                group.create_task(self._sharing.locator.serve(conn.send), name="shared cache")
             if self._usage is not None:
-                group.create_task(self._usage.serve(link.send), name="send usage")
+                group.create_task(self._usage.serve(conn.send), name="send usage")
             if self._volumes is not None:
-                group.create_task(self._volumes.serve(link.send), name="send states of volumes")
-            group.create_task(self._ack_endpoints(link, intake), name="confirm service networks")
-            async for message in link.messages():
-                self._handle_message(message, intake, logs, dialer)
+                group.create_task(self._volumes.serve(conn.send), name="send states of volumes")
+            group.create_task(self._ack_endpoints(conn, processor), name="confirm service networks")
+            async for message in conn.messages():
+                self._handle_message(message, processor, logs, dialer)
                 if isinstance(message, wire.NetworkRequest):
-                    group.create_task(self._handle_doctor_request(message, link, intake), name="network doctor")
+                    group.create_task(self._handle_doctor_request(message, conn, processor), name="network doctor")
                 elif isinstance(message, wire.LoadRequest) and self._usage is not None:
-                    group.create_task(self._handle_load_request(message, link, self._usage), name="tell what tasks use")
+                    group.create_task(self._handle_load_request(message, conn, self._usage), name="tell what tasks use")
 
     async def _handle_doctor_request(
-        self, request: wire.NetworkRequest, link: ManagerConnection, intake: AssignmentProcessor
+        self, request: wire.NetworkRequest, conn: ManagerConnection, processor: AssignmentProcessor
     ) -> None:
         """Respond to a doctor request, after all earlier assignments have been applied or attempted."""
         digest = self._assignment_set.digest()
-        await link.send(await build_doctor_report(self._networks, request, digest, intake.wait_applied, self._checkup))
+        await conn.send(
+            await build_doctor_report(self._networks, request, digest, processor.wait_applied, self._checkup)
+        )
         if request.digest not in ("", digest):
             raise SequenceGap("the manager told other assignments than this node holds")
 
     async def _handle_load_request(
-        self, request: wire.LoadRequest, link: ManagerConnection, usage: UsageReporter
+        self, request: wire.LoadRequest, conn: ManagerConnection, usage: UsageReporter
     ) -> None:
-        await link.send(await usage.measure_load(request))
+        await conn.send(await usage.measure_load(request))
 
     def _handle_message(
-        self, message: wire.FromManager, intake: AssignmentProcessor, logs: LogSender, dialer: ManagerDialer
+        self, message: wire.FromManager, processor: AssignmentProcessor, logs: LogSender, dialer: ManagerDialer
     ) -> None:
         match message:
             case wire.Complete() | wire.Incremental():
-                if intake.receive(message):
+                if processor.receive(message):
                     dialer.mark_success()
                     self._membership.set_session_refusal("")
             case wire.MembershipUpdate():
@@ -306,15 +314,15 @@ class ManagerSession:
             case wire.Drained():
                 self._drainer.receive(message)
 
-    async def _ack_endpoints(self, link: ManagerConnection, intake: AssignmentProcessor) -> None:
+    async def _ack_endpoints(self, conn: ManagerConnection, processor: AssignmentProcessor) -> None:
         """Acknowledge service endpoint updates to the manager as they are programmed."""
-        self._drainer.begin_session(link.send)
-        async for sequence in intake.endpoints_applied():
-            await link.send(wire.EndpointsApplied(sequence=sequence))
+        self._drainer.begin_session(conn.send)
+        async for sequence in processor.endpoints_applied():
+            await conn.send(wire.EndpointsApplied(sequence=sequence))
 
-    async def _send_statuses(self, link: ManagerConnection) -> None:
+    async def _send_statuses(self, conn: ManagerConnection) -> None:
         while True:
-            await link.send(await self._outbox.take_batch())
+            await conn.send(await self._outbox.take_batch())
 
 
 def _reraise_cancellation() -> None:
@@ -324,9 +332,9 @@ def _reraise_cancellation() -> None:
         raise asyncio.CancelledError
 
 
-async def _race(*works: Awaitable[object]) -> None:
+async def _race(*awaitables: Awaitable[object]) -> None:
     """Wait for the first awaitable to finish, propagate its exception, and cancel the others."""
-    tasks = [asyncio.ensure_future(work) for work in works]
+    tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for task in done:

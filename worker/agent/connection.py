@@ -91,53 +91,52 @@ class ManagerConnection:
             else:
                 yield message
 
-    def _handle_heartbeat(self, rhythm: wire.Beat) -> None:
-        if rhythm.at:
-            self.on_leader_ack(rhythm.at)
-        if rhythm.heartbeat:
-            if rhythm.heartbeat < self._heartbeat_interval:
+    def _handle_heartbeat(self, beat: wire.Beat) -> None:
+        if beat.at:
+            self.on_leader_ack(beat.at)
+        if beat.heartbeat:
+            if beat.heartbeat < self._heartbeat_interval:
                 self._heartbeat_now.set()
-            self._heartbeat_interval, self._silence_timeout = rhythm.heartbeat, rhythm.silence
+            self._heartbeat_interval, self._silence_timeout = beat.heartbeat, beat.silence
 
     async def send_heartbeats(
         self,
         describe: Callable[[], NodeDescription],
         urgent: Callable[[], object],
-        tell: Callable[[NodeDescription], None],
+        on_sent: Callable[[NodeDescription], None],
     ) -> None:
         """Send heartbeats, and the node description whenever it changes.
 
-        The description is checked periodically, and at the next heartbeat if the value of `urgent` changes. `tell` receives each
+        The description is checked periodically, and at the next heartbeat if the value of `urgent` changes. `on_sent` receives each
         description that was sent, starting with the one in the handshake.
         """
         loop = asyncio.get_running_loop()
-        told, seen, looked = self._initial_description, None, loop.time()
-        tell(told)
+        sent, last_urgent, checked_at = self._initial_description, None, loop.time()
+        on_sent(sent)
         while True:
             self._heartbeat_now.clear()
             await wait_event(self._heartbeat_interval, self._heartbeat_now)
             await self.send(wire.Beat(at=self.heartbeat_timestamp()))
-            if urgent() == seen and loop.time() - looked < min(DESCRIBE_INTERVAL, 2.5 * self._silence_timeout):
+            if urgent() == last_urgent and loop.time() - checked_at < min(
+                DESCRIBE_INTERVAL, 2.5 * self._silence_timeout
+            ):
                 continue
-            seen, looked = urgent(), loop.time()
-            if (now := describe()) != told:
-                told = now
-                await self.send(wire.Report(description=now))
-                tell(now)
+            last_urgent, checked_at = urgent(), loop.time()
+            if (current := describe()) != sent:
+                sent = current
+                await self.send(wire.Report(description=current))
+                on_sent(current)
 
-    async def monitor_liveness(self, alternative: Callable[[], bool]) -> None:
-        """Raise Unavailable once the manager has been silent for too long.
-
-        The limit is higher if there is no `alternative` manager.
-
+    async def monitor_liveness(self, has_fallback: Callable[[], bool]) -> None:
+        """Raise Unavailable once the manager has been silent for too long. The limit is higher if there is no other manager.
         Polls are counted instead of seconds, so that a worker that was itself stalled does not blame the manager. If the
         manager's host is down, the kernel closes the connection much sooner, because heartbeats go unacknowledged.
         """
         while self._silent_polls < (
-            POLLS_PER_SILENCE_TIMEOUT if alternative() else SOLE_MANAGER_TIMEOUT_FACTOR * POLLS_PER_SILENCE_TIMEOUT
+            POLLS_PER_SILENCE_TIMEOUT if has_fallback() else SOLE_MANAGER_TIMEOUT_FACTOR * POLLS_PER_SILENCE_TIMEOUT
         ):
             self._silent_polls += 1
-            _set_tcp_user_timeout(self._socket.get_extra_info("socket"), limited=alternative())
+            _set_tcp_user_timeout(self._socket.get_extra_info("socket"), limited=has_fallback())
             await asyncio.sleep(self._silence_timeout / POLLS_PER_SILENCE_TIMEOUT)
         raise Unavailable(
             f"nothing was heard of the manager for {self._silent_polls * self._silence_timeout / POLLS_PER_SILENCE_TIMEOUT:.1f} seconds"
@@ -151,34 +150,34 @@ def _set_tcp_user_timeout(connection: socket.socket | None, *, limited: bool) ->
     """
     if connection is not None and connection.family != socket.AF_UNIX:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_RTT.size)
-        wait = TCP_ACK_TIMEOUT + 8e-6 * _TCP_INFO_RTT.unpack(info)[0] if limited else 0
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(1000 * wait))
+        timeout = TCP_ACK_TIMEOUT + 8e-6 * _TCP_INFO_RTT.unpack(info)[0] if limited else 0
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(1000 * timeout))
 
 
 async def connect_to_manager(
-    address: str, hello: wire.Hello, context: ssl.SSLContext | None, limit: float
+    address: str, hello: wire.Hello, context: ssl.SSLContext | None, timeout: float
 ) -> ManagerConnection:
-    """Open a session within `limit` seconds. `address` is unix:///path, or host:port for TLS with `context`.
+    """Open a session within `timeout` seconds. `address` is unix:///path, or host:port for TLS with `context`.
 
     Raises SessionRefused, Unavailable, TimeoutError, OSError or aiohttp.ClientError.
     """
-    parts = AsyncExitStack()
+    stack = AsyncExitStack()
     try:
-        async with asyncio.timeout(limit):
-            socket = await _open_websocket(address, context, parts)
+        async with asyncio.timeout(timeout):
+            socket = await _open_websocket(address, context, stack)
             await socket.send_bytes(wire.encode(hello))
-            return ManagerConnection(address, socket, hello, await _receive_welcome(socket), parts)
+            return ManagerConnection(address, socket, hello, await _receive_welcome(socket), stack)
     except BaseException:
-        await parts.aclose()
+        await stack.aclose()
         raise
 
 
 async def _open_websocket(
-    address: str, context: ssl.SSLContext | None, parts: AsyncExitStack
+    address: str, context: ssl.SSLContext | None, stack: AsyncExitStack
 ) -> aiohttp.ClientWebSocketResponse:
-    client = await parts.enter_async_context(ManagerClient(lambda: context, _create_fail_fast_socket))
+    client = await stack.enter_async_context(ManagerClient(lambda: context, _create_fail_fast_socket))
     try:
-        return await parts.enter_async_context(
+        return await stack.enter_async_context(
             await client.connect_websocket(address, SESSION_PATH, max_msg_size=0, timeout=CLOSE_TIMEOUT)
         )
     except aiohttp.WSServerHandshakeError as error:
@@ -195,10 +194,10 @@ def _create_fail_fast_socket(address: tuple[Any, ...]) -> socket.socket:
 
     A slow host is unaffected.
     """
-    made = socket.socket(*address[:3])
-    made.setblocking(False)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, 1)
-    return made
+    sock = socket.socket(*address[:3])
+    sock.setblocking(False)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, 1)
+    return sock
 
 
 async def _receive_welcome(socket: aiohttp.ClientWebSocketResponse) -> wire.Welcome:

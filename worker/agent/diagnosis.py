@@ -28,27 +28,27 @@ async def build_doctor_report(
     if not request.whole:
         await settled()
         return await build_network_report(networks, request, digest)
-    began = time.time()
+    started = time.time()
     findings = await checkup(request.repair)
     try:
         async with asyncio.timeout(NETWORK_CHECK_TIMEOUT):
             await settled()
-            answer = await build_network_report(networks, request, digest)
+            report = await build_network_report(networks, request, digest)
     except TimeoutError:
-        answer = NetworkReport(
+        report = NetworkReport(
             id=request.id, error=f"its network could not be examined within {NETWORK_CHECK_TIMEOUT:.0f} seconds"
         )
-    return replace(answer, findings=[*findings], began=began, ended=time.time())
+    return replace(report, findings=[*findings], began=started, ended=time.time())
 
 
 async def build_network_report(networks: Networks, request: NetworkRequest, digest: str) -> NetworkReport:
     """Diagnose the networks. `digest` identifies the assignments that the worker held when the request arrived."""
     try:
-        names, found = await networks.diagnose(request.networks, repair=request.repair)
+        names, differences = await networks.diagnose(request.networks, repair=request.repair)
     except (ShoalError, OSError) as error:
         return NetworkReport(id=request.id, error=f"its network cannot be examined: {error}")
     return NetworkReport(
-        id=request.id, networks=[*names], differences=[*_check_assignment_digest(request, digest), *found]
+        id=request.id, networks=[*names], differences=[*_check_assignment_digest(request, digest), *differences]
     )
 
 

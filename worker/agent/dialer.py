@@ -30,7 +30,7 @@ log = structlog.get_logger()
 
 
 class ManagerDialer:
-    """Establishes sessions. `managers` returns the addresses in order of preference, and `open` connects to one."""
+    """Establishes sessions. `managers` returns the addresses in order of preference, and `connect` connects to one."""
 
     def __init__(self, managers: Callable[[], Sequence[str]], open: ConnectFunction) -> None:
         self._managers = managers
@@ -48,27 +48,27 @@ class ManagerDialer:
         """Return a connection to any manager, retrying indefinitely."""
         # jitter: a failed manager's workers all reconnect together
         await asyncio.sleep(self._backoff.delay * random.random())
-        tries: DialAttempts = {}
+        attempts: DialAttempts = {}
         try:
-            while (link := await self._dial_round(tries)) is None:
+            while (conn := await self._dial_round(attempts)) is None:
                 self._backoff.next_delay()
             self._backoff.next_delay()  # undone by mark_success
-            self._previous_manager = link.address
-            return link
+            self._previous_manager = conn.address
+            return conn
         finally:
-            await _cancel_attempts(tries.values())
+            await _cancel_attempts(attempts.values())
 
-    async def _dial_round(self, tries: DialAttempts) -> ManagerConnection | None:
+    async def _dial_round(self, attempts: DialAttempts) -> ManagerConnection | None:
         """Start an attempt for each manager that has none, then back off. Return the first connection made in that time, if any."""
         for address in order_managers(self._managers(), self._previous_manager):
-            if address not in tries:
-                tries[address] = asyncio.create_task(self._try_connect(address), name="dial a manager")
-                if (link := await _first_connection(tries, STAGGER_DELAY, tries[address])) is not None:
-                    return link
-        pause = self._backoff.delay * random.uniform(0.5, 1.0)
-        if tries:
-            return await _first_connection(tries, pause)
-        await asyncio.sleep(pause)
+            if address not in attempts:
+                attempts[address] = asyncio.create_task(self._try_connect(address), name="dial a manager")
+                if (conn := await _first_connection(attempts, STAGGER_DELAY, attempts[address])) is not None:
+                    return conn
+        delay = self._backoff.delay * random.uniform(0.5, 1.0)
+        if attempts:
+            return await _first_connection(attempts, delay)
+        await asyncio.sleep(delay)
         return None
 
     async def _try_connect(self, address: str) -> ManagerConnection | None:
@@ -84,35 +84,35 @@ class ManagerDialer:
         Connection failures are expected: the local manager starts in parallel with the worker.
         """
         reason = str(error) or type(error).__name__
-        tell = log.warning if isinstance(error, ShoalError) and reason != self._logged_error else log.debug
-        tell("no session", manager=address, error=reason)
+        emit = log.warning if isinstance(error, ShoalError) and reason != self._logged_error else log.debug
+        emit("no session", manager=address, error=reason)
         if isinstance(error, ShoalError):
             self._logged_error = reason
 
 
 async def _first_connection(
-    tries: DialAttempts, seconds: float, newest: asyncio.Task[ManagerConnection | None] | None = None
+    attempts: DialAttempts, seconds: float, newest: asyncio.Task[ManagerConnection | None] | None = None
 ) -> ManagerConnection | None:
     """Return the first connection made within `seconds`, or None on timeout or once `newest` fails.
 
-    Remove finished attempts from `tries`.
+    Remove finished attempts from `attempts`.
     """
-    end = asyncio.get_running_loop().time() + seconds
-    while tries and (newest is None or not newest.done()):
-        left = end - asyncio.get_running_loop().time()
-        done, _ = await asyncio.wait(tries.values(), timeout=left, return_when=asyncio.FIRST_COMPLETED)
+    deadline = asyncio.get_running_loop().time() + seconds
+    while attempts and (newest is None or not newest.done()):
+        remaining = deadline - asyncio.get_running_loop().time()
+        done, _ = await asyncio.wait(attempts.values(), timeout=remaining, return_when=asyncio.FIRST_COMPLETED)
         if not done:
             break
-        for address in [address for address, task in tries.items() if task.done()]:
-            if (link := tries[address].result()) is not None:
-                del tries[address]
-                return link
-            del tries[address]
+        for address in [address for address, task in attempts.items() if task.done()]:
+            if (conn := attempts[address].result()) is not None:
+                del attempts[address]
+                return conn
+            del attempts[address]
     return None
 
 
-async def _cancel_attempts(tries: Iterable[asyncio.Task[ManagerConnection | None]]) -> None:
-    tasks = [*tries]
+async def _cancel_attempts(attempts: Iterable[asyncio.Task[ManagerConnection | None]]) -> None:
+    tasks = [*attempts]
     for task in tasks:
         task.cancel()
     for result in await asyncio.gather(*tasks, return_exceptions=True):
@@ -120,9 +120,9 @@ async def _cancel_attempts(tries: Iterable[asyncio.Task[ManagerConnection | None
             await result.close()
 
 
-def order_managers(managers: Sequence[str], lost: str) -> list[str]:
-    """Put the local manager first and shuffle the others, but move `lost`, whose session just ended, to the end."""
+def order_managers(managers: Sequence[str], previous: str) -> list[str]:
+    """Put the local manager first and shuffle the others, but move `previous`, whose session just ended, to the end."""
     others = [address for address in managers if not address.startswith("unix://")]
     random.shuffle(others)
-    own = [address for address in managers if address.startswith("unix://")]
-    return sorted([*own, *others], key=lambda address: address == lost)
+    local = [address for address in managers if address.startswith("unix://")]
+    return sorted([*local, *others], key=lambda address: address == previous)

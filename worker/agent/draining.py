@@ -20,7 +20,7 @@ Send = Callable[[wire.Message], Awaitable[None]]
 
 
 class ConnectionDrainer:
-    """Sends drain requests. `caught_up` waits until this node has programmed its endpoints, and `sent` until its statuses are sent."""
+    """Sends drain requests. `wait_programmed` waits for this node's endpoints, and `wait_sent` for its statuses to be sent."""
 
     def __init__(self, caught_up: Callable[[], Awaitable[None]], sent: Callable[[], Awaitable[None]]) -> None:
         self._wait_programmed = caught_up
@@ -80,6 +80,6 @@ class ConnectionDrainer:
             self._in_session.clear()  # the session is about to end
         return await self._response
 
-    def _resolve_request(self, answer: bool) -> None:
+    def _resolve_request(self, drained: bool) -> None:
         if self._response is not None and not self._response.done():
-            self._response.set_result(answer)
+            self._response.set_result(drained)

@@ -56,8 +56,8 @@ class Executor:
     async def _run(self, action: TaskAction) -> None:
         """Execute the action with the task and service IDs bound to all log entries."""
         task = action.task or self._assignments().tasks.get(action.task_id)
-        about = {"task": action.task_id, "service": task.service_id} if task else {"task": action.task_id}
-        with bound_contextvars(**about):
+        context = {"task": action.task_id, "service": task.service_id} if task else {"task": action.task_id}
+        with bound_contextvars(**context):
             await self._execute_and_report(action)
 
     async def _execute_and_report(self, action: TaskAction) -> None:
@@ -66,12 +66,12 @@ class Executor:
             return
         try:
             async with self._start_slots:
-                seen = await self._execute_timed(action)
+                observed = await self._execute_timed(action)
         except (ShoalError, OSError) as error:
             log.warning("task failed", action=action.kind, error=str(error))
             self._report(ActionResult(action=action, error=str(error) or type(error).__name__))
         else:
-            self._report(ActionResult(action=action, seen=seen))
+            self._report(ActionResult(action=action, seen=observed))
 
     async def _retry_until_done(self, action: TaskAction) -> ObservedContainer | None:
         backoff = Backoff(*RETRY_BACKOFF)
@@ -83,13 +83,13 @@ class Executor:
             await asyncio.sleep(backoff.next_delay())
 
     async def _execute_timed(self, action: TaskAction) -> ObservedContainer | None:
-        begin, outcome = time.perf_counter(), "failed"
+        start, outcome = time.perf_counter(), "failed"
         try:
-            seen = await self._execute(action)
+            observed = await self._execute(action)
             outcome = "done"
-            return seen
+            return observed
         finally:
-            self._metrics.record_action(action.kind, outcome, time.perf_counter() - begin)
+            self._metrics.record_action(action.kind, outcome, time.perf_counter() - start)
 
     async def _execute(self, action: TaskAction) -> ObservedContainer | None:
         match action.kind:

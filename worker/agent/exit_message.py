@@ -22,8 +22,8 @@ async def read_exit_message(state: ContainerState, log: LogReader) -> str:
 
     The health check's output is used only if the container is still running or was stopped, not if it exited on its own.
     """
-    sick = state.health is not None and state.health.status == "unhealthy"
-    if state.health is not None and sick and (state.manually_stopped or state.status == "running"):
+    unhealthy = state.health is not None and state.health.status == "unhealthy"
+    if state.health is not None and unhealthy and (state.manually_stopped or state.status == "running"):
         return summarize_output([state.health.said])
     if not state.exit_code:
         return ""
@@ -38,6 +38,6 @@ async def read_exit_message(state: ContainerState, log: LogReader) -> str:
 
 def _strip_usage(lines: list[str]) -> list[str]:
     """Return only the error line if a usage message follows it, as in "nc: invalid option -- 'k'". Otherwise, return all lines."""
-    said = [line for line in lines if line.strip() and not _BUSYBOX_BANNER.match(line)]
-    begin = next((number for number, line in enumerate(said) if _USAGE_START.match(line)), 0)
-    return said[begin - 1 : begin] if begin and _USAGE_LAST_LINE.match(said[-1]) else lines
+    output = [line for line in lines if line.strip() and not _BUSYBOX_BANNER.match(line)]
+    start = next((i for i, line in enumerate(output) if _USAGE_START.match(line)), 0)
+    return output[start - 1 : start] if start and _USAGE_LAST_LINE.match(output[-1]) else lines

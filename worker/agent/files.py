@@ -45,7 +45,7 @@ class TaskFile:
 
 
 class TaskFiles:
-    """Manages tasks' secret and config files. `folder` holds one mount point per task that has any."""
+    """Manages tasks' secret and config files, in a directory with one mount point per task that has any."""
 
     def __init__(self, folder: Path) -> None:
         self._directory = folder
@@ -55,25 +55,25 @@ class TaskFiles:
         files = list(task_files(task, assignments, node))
         if not files:
             return []
-        place = self._directory / task.id
+        task_dir = self._directory / task.id
         self.remove(task.id)
         ensure_private_dir(self._directory)
-        place.mkdir(mode=0o700)
-        mount("tmpfs", str(place), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700")
-        return [_create_file(place / str(number), file) for number, file in enumerate(files)]
+        task_dir.mkdir(mode=0o700)
+        mount("tmpfs", str(task_dir), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700")
+        return [_create_file(task_dir / str(i), file) for i, file in enumerate(files)]
 
     async def refresh(self, task: Task, assignments: Assignments, node: NodeDescription) -> bool:
         """Rewrite changed files in place.
 
         Return whether the task must be signaled, which stays true across restarts until `mark_signaled`.
         """
-        place = self._directory / task.id
-        for number, file in enumerate(task_files(task, assignments, node)):
-            path = place / str(number)
+        task_dir = self._directory / task.id
+        for i, file in enumerate(task_files(task, assignments, node)):
+            path = task_dir / str(i)
             if path.read_bytes() != file.data:
-                (place / _SIGNAL_PENDING_MARKER).touch()
+                (task_dir / _SIGNAL_PENDING_MARKER).touch()
                 await _overwrite(path, file.data)
-        return (place / _SIGNAL_PENDING_MARKER).exists()
+        return (task_dir / _SIGNAL_PENDING_MARKER).exists()
 
     def mark_signaled(self, task_id: str) -> None:
         """Record that the task has been signaled about its changed files."""
@@ -81,11 +81,11 @@ class TaskFiles:
 
     def remove(self, task_id: str) -> None:
         """Remove the task's files, if it has any."""
-        place = self._directory / task_id
-        while os.path.ismount(place):
-            unmount(str(place), MNT_DETACH)
-        if place.exists():
-            shutil.rmtree(place)
+        task_dir = self._directory / task_id
+        while os.path.ismount(task_dir):
+            unmount(str(task_dir), MNT_DETACH)
+        if task_dir.exists():
+            shutil.rmtree(task_dir)
 
     def task_ids(self) -> list[str]:
         """Return the IDs of the tasks that have files."""
@@ -141,15 +141,15 @@ def task_files(task: Task, assignments: Assignments, node: NodeDescription) -> I
         ref.config_id: _get_assigned(assignments.configs, ref.config_id, "config", ref.config_name)
         for ref in spec.configs
     }
-    render = _Renderer(task, spec, node, secrets, configs)
+    renderer = _Renderer(task, spec, node, secrets, configs)
     for ref in spec.secrets:
         target = ref.file or FileTarget(name=ref.secret_name)
-        yield TaskFile(target, os.path.join(SECRETS_DIR, target.name), render.render(secrets[ref.secret_id]))
+        yield TaskFile(target, os.path.join(SECRETS_DIR, target.name), renderer.render(secrets[ref.secret_id]))
     for config in spec.configs:
         if config.runtime is not None:
             continue
         target = config.file or FileTarget(name=config.config_name)
-        yield TaskFile(target, os.path.join("/", target.name), render.render(configs[config.config_id]))
+        yield TaskFile(target, os.path.join("/", target.name), renderer.render(configs[config.config_id]))
 
 
 def _get_assigned(assigned: Mapping[str, Secret | Config], id: str, kind: str, name: str) -> Secret | Config:

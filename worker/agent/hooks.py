@@ -36,14 +36,14 @@ def _run_id(container: Container) -> str:
 
 def _pending_post_start(container: Container) -> str:
     """Return the encoded post_start hooks that have not yet completed in the container's current run."""
-    notes = container.host.annotations
-    run, _, commands = notes.get(POST_START_DONE_ANNOTATION, "").partition(" ")
-    return notes.get(POST_START_ANNOTATION, "" if run == _run_id(container) else commands)
+    annotations = container.host.annotations
+    run, _, commands = annotations.get(POST_START_DONE_ANNOTATION, "").partition(" ")
+    return annotations.get(POST_START_ANNOTATION, "" if run == _run_id(container) else commands)
 
 
 def hook_annotations(spec: ContainerSpec) -> dict[str, str]:
-    both = {POST_START_ANNOTATION: spec.post_start, PRE_STOP_ANNOTATION: spec.pre_stop}
-    return {name: msgspec.json.encode(hooks).decode() for name, hooks in both.items() if hooks}
+    by_name = {POST_START_ANNOTATION: spec.post_start, PRE_STOP_ANNOTATION: spec.pre_stop}
+    return {name: msgspec.json.encode(hooks).decode() for name, hooks in by_name.items() if hooks}
 
 
 class LifecycleHooks:
@@ -75,41 +75,43 @@ class LifecycleHooks:
 
     async def run_post_start(self, container: Container) -> None:
         run, commands = _run_id(container), _pending_post_start(container)
-        problem = await self._run_all(container, POST_START_ANNOTATION, commands)
-        if not container.running or run != _run_id(container) or (problem and container.state.manually_stopped):
+        error = await self._run_all(container, POST_START_ANNOTATION, commands)
+        if not container.running or run != _run_id(container) or (error and container.state.manually_stopped):
             return  # stopped while the hooks ran
-        if problem:
-            self._failures[container.id] = problem
+        if error:
+            self._failures[container.id] = error
         else:
-            notes = {name: text for name, text in container.host.annotations.items() if name != POST_START_ANNOTATION}
-            notes |= {POST_START_DONE_ANNOTATION: f"{run} {commands}"} if commands else {}
-            container.set_record(host=msgspec.structs.replace(container.host, annotations=notes))
+            annotations = {
+                name: text for name, text in container.host.annotations.items() if name != POST_START_ANNOTATION
+            }
+            annotations |= {POST_START_DONE_ANNOTATION: f"{run} {commands}"} if commands else {}
+            container.set_record(host=msgspec.structs.replace(container.host, annotations=annotations))
         self._engine.events.publish("container", POST_START_EVENT, container.id, container.event_attributes)
 
     async def run_pre_stop(self, container: Container) -> None:
         """Run the pre_stop hooks for a manager's stop. Raises Conflict if one fails and there is still time to retry."""
-        limit = self._stop_deadlines.setdefault(container.id, _pre_stop_deadline(container))
-        if problem := await self._run_pre_stop_until(container, limit):
-            if asyncio.get_running_loop().time() < limit:
-                raise Conflict(f"not stopped yet: {problem}", ("container", container.id))
-            log.warning("stopped in spite of its pre_stop commands", container=container.name, reason=problem)
+        deadline = self._stop_deadlines.setdefault(container.id, _pre_stop_deadline(container))
+        if error := await self._run_pre_stop_until(container, deadline):
+            if asyncio.get_running_loop().time() < deadline:
+                raise Conflict(f"not stopped yet: {error}", ("container", container.id))
+            log.warning("stopped in spite of its pre_stop commands", container=container.name, reason=error)
 
     async def run_manual_pre_stop(self, container: Container) -> None:
         """Run the pre_stop hooks for a user's stop. Raises Conflict if one fails."""
-        if problem := await self._run_pre_stop_until(container, _pre_stop_deadline(container)):
-            raise Conflict(f"not stopped: {problem}", ("container", container.id))
+        if error := await self._run_pre_stop_until(container, _pre_stop_deadline(container)):
+            raise Conflict(f"not stopped: {error}", ("container", container.id))
 
-    async def _run_pre_stop_until(self, container: Container, limit: float) -> str:
-        """Run the pre_stop hooks until `limit`. Return the error that prevents the stop, or ""."""
+    async def _run_pre_stop_until(self, container: Container, deadline: float) -> str:
+        """Run the pre_stop hooks until `deadline`. Return the error that prevents the stop, or ""."""
         commands = container.host.annotations.get(PRE_STOP_ANNOTATION)
         if not commands or not container.running or self.get_failure(container):
             return ""
         try:
-            async with asyncio.timeout_at(limit):
-                problem = await self._run_all(container, PRE_STOP_ANNOTATION, commands)
+            async with asyncio.timeout_at(deadline):
+                error = await self._run_all(container, PRE_STOP_ANNOTATION, commands)
         except TimeoutError:
-            problem = "the pre_stop commands took too long"
-        return problem if container.running else ""
+            error = "the pre_stop commands took too long"
+        return error if container.running else ""
 
     async def _run_all(self, container: Container, name: str, commands: str) -> str:
         """Run the hooks in order. Return the first error, or ""."""
@@ -118,20 +120,20 @@ class LifecycleHooks:
         except msgspec.DecodeError as error:
             return f"annotation {name} cannot be read: {error}"
         for hook in hooks:
-            if problem := await self._run_hook(container, hook):
-                words = " ".join(hook.command)
-                return f"{name.removeprefix('shoal.').replace('-', '_')} command {words!r} {problem}"
+            if failure := await self._run_hook(container, hook):
+                command = " ".join(hook.command)
+                return f"{name.removeprefix('shoal.').replace('-', '_')} command {command!r} {failure}"
         return ""
 
     async def _run_hook(self, container: Container, hook: Hook) -> str:
-        wish = ExecRequest(
+        request = ExecRequest(
             cmd=hook.command,
             user=hook.user,
             privileged=hook.privileged,
             working_dir=hook.working_dir,
             env=hook.env,
         )
-        return await run_container_command(self._engine.execs, container, wish)
+        return await run_container_command(self._engine.execs, container, request)
 
 
 def _pre_stop_deadline(container: Container) -> float:

@@ -76,8 +76,8 @@ class ContainerHost:
             if attachment.network is not None and attachment.network.spec.driver not in ("host", "null"):
                 await self._engine.networks.ensure_network(attachment.network, patient=True)
         node = describe_local_node(self._engine.settings)
-        mine = build_template_context(task, node)
-        host_config = translate.host_config(task, mine)
+        context = build_template_context(task, node)
+        host_config = translate.host_config(task, context)
         if self._volumes is not None:
             mounts = host_config.mounts or ()
             await self._volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
@@ -85,7 +85,7 @@ class ContainerHost:
         try:
             container = await self._containers.create(
                 task_name(task),
-                translate.container_config(task, mine),
+                translate.container_config(task, context),
                 host_config,
                 translate.networking_config(task),
                 files,
@@ -145,21 +145,23 @@ class ContainerHost:
             async for event in self._engine.events.subscribe(since_nano=since):
                 task_id = event.actor.attributes.get(TASK_LABEL, "")
                 if task_id and (event.action in STATE_CHANGE_EVENTS or event.action.startswith("health_status")):
-                    seen = self._try_inspect(task_id, event.actor.id)
-                    yield task_id, await self._with_exit_message(seen) if seen is not None else None
+                    observed = self._try_inspect(task_id, event.actor.id)
+                    yield task_id, await self._with_exit_message(observed) if observed is not None else None
             since = time.time_ns()
             for task_id, id in list(self._container_ids.items()):
                 yield task_id, self._try_inspect(task_id, id)
             await asyncio.sleep(0)
 
-    def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
+    def on_manual_stop(self, callback: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
         async def report_state(container: Container) -> None:
             with suppress(NotFound):
-                await lead(container.labels[TASK_LABEL], self._inspect(container.id))
+                await callback(container.labels[TASK_LABEL], self._inspect(container.id))
 
         def wrap_stop(container: Container) -> AbstractAsyncContextManager[None]:
-            ours = self._container_ids.get(container.labels.get(TASK_LABEL, "")) == container.id
-            return self._manual_stops.stopping(container, report_state) if ours and container.running else nullcontext()
+            is_task = self._container_ids.get(container.labels.get(TASK_LABEL, "")) == container.id
+            return (
+                self._manual_stops.stopping(container, report_state) if is_task and container.running else nullcontext()
+            )
 
         self._containers.set_stop_hook(wrap_stop)
 
@@ -179,23 +181,23 @@ class ContainerHost:
                 del self._container_ids[task_id]
             return None
 
-    async def _with_exit_message(self, seen: ObservedContainer) -> ObservedContainer:
+    async def _with_exit_message(self, observed: ObservedContainer) -> ObservedContainer:
         """Add the exit message to the state of a container that has failed or is unhealthy."""
-        if seen.phase is not ContainerPhase.EXITED and seen.health != "unhealthy":
-            return seen
+        if observed.phase is not ContainerPhase.EXITED and observed.health != "unhealthy":
+            return observed
         try:
-            container = self._containers.get(seen.container_id)
+            container = self._containers.get(observed.container_id)
             return msgspec.structs.replace(
-                seen, last_words=await read_exit_message(container.state, self.log(container.id))
+                observed, last_words=await read_exit_message(container.state, self.log(container.id))
             )
         except NotFound:
-            return seen
+            return observed
 
     def _inspect(self, id: str) -> ObservedContainer:
         container = self._containers.get(id)
         state, health = container.state, container.state.health.status if container.state.health is not None else ""
-        aside = container.is_alive and container in self._manual_stops  # stopping makes health checks fail
-        if aside or (health != "unhealthy" and self._hooks.is_post_start_pending(container)):
+        stopping = container.is_alive and container in self._manual_stops  # stopping makes health checks fail
+        if stopping or (health != "unhealthy" and self._hooks.is_post_start_pending(container)):
             health = "starting"
         return ObservedContainer(
             container_id=id,

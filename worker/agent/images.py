@@ -45,8 +45,8 @@ async def _ensure_image(
     try:
         await try_credentials(accounts, lambda account: engine.distribution.pull_quietly(reference, account))
     except ShoalError as error:
-        other = f"; `shoal registry login {reference.domain}` gives all nodes another account"
-        hint = other if accounts and isinstance(error, PullDenied) else ""
+        login_hint = f"; `shoal registry login {reference.domain}` gives all nodes another account"
+        hint = login_hint if accounts and isinstance(error, PullDenied) else ""
         raise NotFound(f"{missing}: {error.message}{hint}", ("image", image)) from None
 
 
@@ -54,6 +54,6 @@ def select_credentials(task: Task, assignments: Assignments, reference: Referenc
     """Return the credentials to try for the image's registry: the service's own if they match it, then the cluster's."""
     stored = assignments.accounts.get(task.service_id)
     headers = (stored.header, stored.registries.get(reference.domain, "")) if stored else ()
-    found = (credentials_from_headers({AUTH_HEADER: header}, reference.domain) for header in headers if header)
-    own = registry_host(reference.domain)
-    return [account for account in found if registry_host(account.server_address or reference.domain) == own]
+    candidates = (credentials_from_headers({AUTH_HEADER: header}, reference.domain) for header in headers if header)
+    host = registry_host(reference.domain)
+    return [account for account in candidates if registry_host(account.server_address or reference.domain) == host]

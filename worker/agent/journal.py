@@ -36,22 +36,22 @@ class AssignmentJournal:
         except (OSError, msgspec.MsgspecError):
             return []
 
-    def save(self, whole: Assignments, news: Sequence[Incremental] | None) -> None:
-        """Persist `whole`. `news` holds the updates since the last call, or None to force a rewrite.
+    def save(self, assignments: Assignments, updates: Sequence[Incremental] | None) -> None:
+        """Persist `assignments`. `updates` holds the updates since the last call, or None to force a rewrite.
 
         Raises OSError, in which case the previously stored state remains.
         """
-        data = b"".join(map(_encode_frame, news or ()))
-        if news is None or len(data) > self._append_budget:
-            self._rewrite(whole)
+        data = b"".join(map(_encode_frame, updates or ()))
+        if updates is None or len(data) > self._append_budget:
+            self._rewrite(assignments)
         elif data:
-            room, self._append_budget = self._append_budget, 0
+            budget, self._append_budget = self._append_budget, 0
             append_file(self._path, data)
-            self._append_budget = room - len(data)
+            self._append_budget = budget - len(data)
 
-    def _rewrite(self, whole: Assignments) -> None:
+    def _rewrite(self, assignments: Assignments) -> None:
         self._append_budget = 0
-        data = _encode_frame(Complete(sequence=0, assignments=whole))
+        data = _encode_frame(Complete(sequence=0, assignments=assignments))
         self._path.parent.mkdir(parents=True, exist_ok=True)
         write_file(self._path, data)
         self._append_budget = max(len(data), MIN_APPEND_BUDGET)

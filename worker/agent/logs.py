@@ -73,9 +73,9 @@ class LogSender:
 
 
 async def _enqueue_lines(queue: asyncio.Queue[Line | None], lines: AsyncIterator[LogLine], request: LogRequest) -> None:
-    wanted = {1: request.stdout, 2: request.stderr}
+    streams = {1: request.stdout, 2: request.stderr}
     async for line in lines:
-        if wanted.get(line.stream, True):
+        if streams.get(line.stream, True):
             await queue.put((line.time, line.stream, line.data))
     await queue.put(None)
 

@@ -19,14 +19,16 @@ class ManualStops:
         return container.id in self._in_progress
 
     @asynccontextmanager
-    async def stopping(self, container: Container, lead: Callable[[Container], Awaitable[None]]) -> AsyncIterator[None]:
+    async def stopping(
+        self, container: Container, report: Callable[[Container], Awaitable[None]]
+    ) -> AsyncIterator[None]:
         """Wrap a stop or restart. Raises ShoalError if a hook fails.
 
-        `lead` reports the container's current state and waits until load balancing reflects it.
+        `report` reports the container's current state and waits until load balancing reflects it.
         """
         self._in_progress.append(container.id)
         try:
-            await lead(container)
+            await report(container)
             await self._hooks.run_manual_pre_stop(container)
             yield
             if self._hooks.is_post_start_pending(container):
@@ -34,6 +36,6 @@ class ManualStops:
         finally:
             self._in_progress.remove(container.id)
             if container.running:
-                await lead(container)
-        if container.running and (problem := self._hooks.get_failure(container)):
-            raise ShoalError(problem, ("container", container.id))
+                await report(container)
+        if container.running and (error := self._hooks.get_failure(container)):
+            raise ShoalError(error, ("container", container.id))

@@ -46,19 +46,19 @@ class StatusOutbox:
 
     async def wait_sent(self) -> None:
         """Wait until the statuses queued before this call have been taken, so that later messages follow them."""
-        asked = set(self._pending)
-        await self._progress.wait_until(lambda: asked.isdisjoint(self._pending))
+        queued = set(self._pending)
+        await self._progress.wait_until(lambda: queued.isdisjoint(self._pending))
 
     async def take_batch(self) -> StatusBatch:
         """Wait for statuses and return the next batch."""
         await self._not_empty.wait()
         await wait_event(TRANSIENT_STATE_DELAY, self._urgent)
         await asyncio.sleep(BATCH_DELAY)
-        sent = [*islice(self._pending.items(), MAX_BATCH_SIZE)]
-        for task_id, _ in sent:
+        batch = [*islice(self._pending.items(), MAX_BATCH_SIZE)]
+        for task_id, _ in batch:
             del self._pending[task_id]
         if not self._pending:
             self._not_empty.clear()
             self._urgent.clear()
         self._progress.notify()
-        return StatusBatch(updates=[TaskUpdate(task_id=task_id, status=status) for task_id, status in sent])
+        return StatusBatch(updates=[TaskUpdate(task_id=task_id, status=status) for task_id, status in batch])

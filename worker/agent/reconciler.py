@@ -33,7 +33,7 @@ class Reconciler:
     """Tracks the worker's tasks. Each event method returns the actions that the event causes."""
 
     def __init__(self, found: Mapping[str, ObservedContainer]) -> None:
-        """Start from `found`, the task containers that already exist on the node, by task ID."""
+        """Start from the task containers that already exist on the node, by task ID."""
         self._unclaimed_containers = dict(found)
         self._tasks: dict[str, TrackedTask] = {}
         self._status_changes: dict[str, TaskStatus] = {}
@@ -44,11 +44,11 @@ class Reconciler:
         absent = [task_id for task_id in self._tasks if task_id not in assignments.tasks]
         for task_id in absent:
             self._tasks[task_id].task = None
-        moved = [task for task in assignments.tasks.values() if self._has_changed(task, assignments)]
-        for task in moved:
+        changed = [task for task in assignments.tasks.values() if self._has_changed(task, assignments)]
+        for task in changed:
             self._update_task(task, has_dependencies(task, assignments))
         self._assigned = assignments
-        return self._reconcile([*absent, *(task.id for task in moved)], now)
+        return self._reconcile([*absent, *(task.id for task in changed)], now)
 
     def _has_changed(self, task: Task, assignments: Assignments) -> bool:
         """Return whether the task or its dependencies differ, by identity, from the previous assignments."""
@@ -62,64 +62,69 @@ class Reconciler:
         )
 
     def _update_task(self, task: Task, complete: bool) -> None:
-        known = self._tasks.get(task.id)
-        if known is None:
-            known = self._tasks[task.id] = TrackedTask(task, task.status, self._unclaimed_containers.pop(task.id, None))
-        known.task = task
-        known.complete = complete
-        known.networks = tuple(a.network_id for a in task.networks_attachments)
-        if task.status.state.order > known.status.state.order or _is_same_status(task.status, known.status):
-            known.status = task.status
+        tracked = self._tasks.get(task.id)
+        if tracked is None:
+            tracked = self._tasks[task.id] = TrackedTask(
+                task, task.status, self._unclaimed_containers.pop(task.id, None)
+            )
+        tracked.task = task
+        tracked.complete = complete
+        tracked.networks = tuple(a.network_id for a in task.networks_attachments)
+        if task.status.state.order > tracked.status.state.order or _is_same_status(task.status, tracked.status):
+            tracked.status = task.status
             self._status_changes.pop(task.id, None)
 
     def drop_orphans(self, now: datetime) -> list[TaskAction]:
         """Remove the existing containers of unassigned tasks. Call this only after a manager has confirmed the assignments."""
-        for task_id, seen in self._unclaimed_containers.items():
-            self._tasks[task_id] = TrackedTask(None, TaskStatus(state=TaskState.ORPHANED), seen)
+        for task_id, observed in self._unclaimed_containers.items():
+            self._tasks[task_id] = TrackedTask(None, TaskStatus(state=TaskState.ORPHANED), observed)
         orphans, self._unclaimed_containers = list(self._unclaimed_containers), {}
         return self._reconcile(orphans, now)
 
-    def observe(self, task_id: str, seen: ObservedContainer | None, now: datetime) -> list[TaskAction]:
+    def observe(self, task_id: str, observed: ObservedContainer | None, now: datetime) -> list[TaskAction]:
         """Handle a container change, whether spontaneous or caused by an action in progress."""
-        known = self._tasks.get(task_id)
-        if known is None:
-            self._observe_unclaimed(task_id, seen)
+        tracked = self._tasks.get(task_id)
+        if tracked is None:
+            self._observe_unclaimed(task_id, observed)
             return []
-        if known.busy is None or known.busy.kind in (ActionKind.START, ActionKind.RENEW, ActionKind.STOP):
-            known.seen = seen
+        if tracked.busy is None or tracked.busy.kind in (ActionKind.START, ActionKind.RENEW, ActionKind.STOP):
+            tracked.seen = observed
         return self._reconcile([task_id], now)
 
-    def _observe_unclaimed(self, task_id: str, seen: ObservedContainer | None) -> None:
-        if seen is None:
+    def _observe_unclaimed(self, task_id: str, observed: ObservedContainer | None) -> None:
+        if observed is None:
             self._unclaimed_containers.pop(task_id, None)
         elif task_id in self._unclaimed_containers:
-            self._unclaimed_containers[task_id] = seen
+            self._unclaimed_containers[task_id] = observed
 
-    def finish_action(self, done: ActionResult, now: datetime) -> list[TaskAction]:
-        """Handle the result of an action."""
-        task_id = done.action.task_id
-        known = self._tasks[task_id]
-        assert known.busy is done.action
-        known.busy = None
-        if done.error:
-            self._fail_task(known, done, now)
-        elif done.action.kind is ActionKind.REMOVE and known.task is None:
+    def finish_action(self, result: ActionResult, now: datetime) -> list[TaskAction]:
+        task_id = result.action.task_id
+        tracked = self._tasks[task_id]
+        assert tracked.busy is result.action
+        tracked.busy = None
+        if result.error:
+            self._fail_task(tracked, result, now)
+        elif result.action.kind is ActionKind.REMOVE and tracked.task is None:
             del self._tasks[task_id]
             return []
         else:
-            known.seen = _newer_observation(known.seen, done.seen)
-            if done.action.task is not None:
-                known.files = secret_and_config_ids(done.action.task)
+            tracked.seen = _newer_observation(tracked.seen, result.seen)
+            if result.action.task is not None:
+                tracked.files = secret_and_config_ids(result.action.task)
         return self._reconcile([task_id], now)
 
-    def _fail_task(self, known: TrackedTask, done: ActionResult, now: datetime) -> None:
-        if known.status.state.terminal:
+    def _fail_task(self, tracked: TrackedTask, result: ActionResult, now: datetime) -> None:
+        if tracked.status.state.terminal:
             return
-        prepare = done.action.kind is ActionKind.PREPARE
+        prepare = result.action.kind is ActionKind.PREPARE
         state = TaskState.REJECTED if prepare else TaskState.FAILED
-        what = "renewing secrets and configs" if done.action.kind is ActionKind.RENEW else "starting container"
-        text = done.error if prepare else f"{what} failed: {done.error.removeprefix(f'{CREATE_ERROR_PREFIX}: ')}"
-        self._set_status(done.action.task_id, known, build_status(known, state, done.action.kind.value, now, text))
+        activity = "renewing secrets and configs" if result.action.kind is ActionKind.RENEW else "starting container"
+        text = (
+            result.error if prepare else f"{activity} failed: {result.error.removeprefix(f'{CREATE_ERROR_PREFIX}: ')}"
+        )
+        self._set_status(
+            result.action.task_id, tracked, build_status(tracked, state, result.action.kind.value, now, text)
+        )
 
     def take_changes(self) -> dict[str, TaskStatus]:
         """Return the latest status of each task that has changed since the last call."""
@@ -129,9 +134,9 @@ class Reconciler:
     def unreported_statuses(self) -> dict[str, TaskStatus]:
         """Return the statuses that differ from those in the assignments, which the manager may not have received."""
         return {
-            task_id: known.status
-            for task_id, known in self._tasks.items()
-            if known.task is not None and known.status != known.task.status
+            task_id: tracked.status
+            for task_id, tracked in self._tasks.items()
+            if tracked.task is not None and tracked.status != tracked.task.status
         }
 
     def __len__(self) -> int:
@@ -143,42 +148,42 @@ class Reconciler:
 
     def networks_in_use(self) -> set[str]:
         """Return the networks of all unfinished tasks, including those being removed."""
-        return {network for known in self._tasks.values() if not known.is_finished for network in known.networks}
+        return {network for tracked in self._tasks.values() if not tracked.is_finished for network in tracked.networks}
 
     def started_container_id(self, task_id: str) -> str | None:
         """Return the task's container ID, or None until it has started and has a log to follow."""
-        known = self._tasks.get(task_id)
-        seen = known.seen if known is not None else None
-        return seen.container_id if seen is not None and seen.phase is not ContainerPhase.CREATED else None
+        tracked = self._tasks.get(task_id)
+        observed = tracked.seen if tracked is not None else None
+        return observed.container_id if observed is not None and observed.phase is not ContainerPhase.CREATED else None
 
     def _reconcile(self, task_ids: Iterable[str], now: datetime) -> list[TaskAction]:
         actions = []
         for task_id in task_ids:
-            known = self._tasks[task_id]
-            while (status := next_status(known, now)) is not None:
-                self._set_status(task_id, known, status)
-            if known.busy is None and (kind := next_action(known)) is not None:
-                known.busy = TaskAction(
-                    kind, task_id, known.task if kind in (ActionKind.PREPARE, ActionKind.RENEW) else None
+            tracked = self._tasks[task_id]
+            while (status := next_status(tracked, now)) is not None:
+                self._set_status(task_id, tracked, status)
+            if tracked.busy is None and (kind := next_action(tracked)) is not None:
+                tracked.busy = TaskAction(
+                    kind, task_id, tracked.task if kind in (ActionKind.PREPARE, ActionKind.RENEW) else None
                 )
-                actions.append(known.busy)
+                actions.append(tracked.busy)
         return actions
 
-    def _set_status(self, task_id: str, known: TrackedTask, status: TaskStatus) -> None:
-        known.status = status
+    def _set_status(self, task_id: str, tracked: TrackedTask, status: TaskStatus) -> None:
+        tracked.status = status
         self._status_changes[task_id] = status
 
     def validate(self) -> None:
         """Assert the invariants. Tests call this."""
-        for task_id, known in self._tasks.items():
-            assert known.busy is None or known.busy.task_id == task_id
-            assert known.task is None or known.task.id == task_id
-            assert known.task is None or known.status.state.order >= known.task.status.state.order
+        for task_id, tracked in self._tasks.items():
+            assert tracked.busy is None or tracked.busy.task_id == task_id
+            assert tracked.task is None or tracked.task.id == task_id
+            assert tracked.task is None or tracked.status.state.order >= tracked.task.status.state.order
 
 
-def _is_same_status(told: TaskStatus, known: TaskStatus) -> bool:
+def _is_same_status(remote: TaskStatus, local: TaskStatus) -> bool:
     """Return whether the manager's status equals the worker's, ignoring timestamps."""
-    return msgspec.structs.replace(told, timestamp=known.timestamp, up_since=known.up_since) == known
+    return msgspec.structs.replace(remote, timestamp=local.timestamp, up_since=local.up_since) == local
 
 
 _PHASE_ORDER = {phase: number for number, phase in enumerate(ContainerPhase)}

@@ -41,8 +41,8 @@ class TrackedTask:
     @property
     def is_finished(self) -> bool:
         """Return whether the container is not running and will not run again."""
-        runs = self.busy is not None or (self.seen is not None and self.seen.phase is ContainerPhase.RUNNING)
-        return self.status.state.terminal and not runs
+        active = self.busy is not None or (self.seen is not None and self.seen.phase is ContainerPhase.RUNNING)
+        return self.status.state.terminal and not active
 
     @property
     def is_start_deferred(self) -> bool:
@@ -62,7 +62,6 @@ class TrackedTask:
 
 
 def secret_and_config_ids(task: Task | None) -> tuple[str, ...]:
-    """Return the IDs of the task's secrets and configs."""
     spec = task.spec.container_spec if task and task.spec else None
     return (*(ref.secret_id for ref in spec.secrets), *(ref.config_id for ref in spec.configs)) if spec else ()
 
@@ -85,111 +84,111 @@ def _is_cluster_network(attachment: NetworkAttachment) -> bool:
     return attachment.network is None or attachment.network.spec.driver == "overlay"
 
 
-def next_status(known: TrackedTask, now: datetime) -> TaskStatus | None:
+def next_status(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     """Return the next status that the observations allow, or None if the task cannot advance."""
-    if known.status.state.terminal or known.task is None:
+    if tracked.status.state.terminal or tracked.task is None:
         return None
-    if known.seen is None:
-        return _advance_without_container(known, now)
-    if known.seen.phase is ContainerPhase.CREATED:
-        return _advance_created(known, now)
-    if known.seen.phase is ContainerPhase.RUNNING:
-        return _advance_running(known, now)
-    return _advance_exited(known, now)
+    if tracked.seen is None:
+        return _advance_without_container(tracked, now)
+    if tracked.seen.phase is ContainerPhase.CREATED:
+        return _advance_created(tracked, now)
+    if tracked.seen.phase is ContainerPhase.RUNNING:
+        return _advance_running(tracked, now)
+    return _advance_exited(tracked, now)
 
 
-def _advance_without_container(known: TrackedTask, now: datetime) -> TaskStatus | None:
-    state = known.status.state
-    if known.busy is not None:
+def _advance_without_container(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
+    state = tracked.status.state
+    if tracked.busy is not None:
         return None
-    if known.should_stop:
-        return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
+    if tracked.should_stop:
+        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if state.order >= TaskState.READY.order:
-        return build_status(known, TaskState.FAILED, "lost", now, "the task's container is gone")
+        return build_status(tracked, TaskState.FAILED, "lost", now, "the task's container is gone")
     if state.order < TaskState.ACCEPTED.order:
-        return build_status(known, TaskState.ACCEPTED, "accepted", now)
-    if state is TaskState.ACCEPTED and known.complete:
-        return build_status(known, TaskState.PREPARING, "preparing", now)
+        return build_status(tracked, TaskState.ACCEPTED, "accepted", now)
+    if state is TaskState.ACCEPTED and tracked.complete:
+        return build_status(tracked, TaskState.PREPARING, "preparing", now)
     return None
 
 
-def _advance_created(known: TrackedTask, now: datetime) -> TaskStatus | None:
-    state = known.status.state
-    if known.busy is not None:
+def _advance_created(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
+    state = tracked.status.state
+    if tracked.busy is not None:
         return None
-    if known.should_stop:
-        return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
+    if tracked.should_stop:
+        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if state.order < TaskState.READY.order:
-        return build_status(known, TaskState.READY, "prepared", now)
-    if state is TaskState.READY and not known.is_start_deferred:
-        return build_status(known, TaskState.STARTING, "starting", now)
+        return build_status(tracked, TaskState.READY, "prepared", now)
+    if state is TaskState.READY and not tracked.is_start_deferred:
+        return build_status(tracked, TaskState.STARTING, "starting", now)
     if state is TaskState.RUNNING:
-        return build_status(known, TaskState.FAILED, "lost", now, "the task's container does not run")
+        return build_status(tracked, TaskState.FAILED, "lost", now, "the task's container does not run")
     return None
 
 
-def _advance_running(known: TrackedTask, now: datetime) -> TaskStatus | None:
-    assert known.seen is not None
-    if known.seen.failure:
-        return build_status(known, TaskState.FAILED, "failed", now, known.seen.failure)
-    healthy, err = known.seen.health in ("", "healthy"), ""
-    if known.seen.health == "unhealthy" and known.tolerates_unhealthy:
-        err = ": ".join(filter(None, (UNHEALTHY_ERROR, known.seen.last_words)))
-    elif known.seen.health == "unhealthy":
-        known.unhealthy = True
-    if known.status.state is not TaskState.RUNNING:
-        if (healthy or err) and not known.should_stop:
-            return build_status(known, TaskState.RUNNING, "started", now, err)
-        if known.status.state.order < TaskState.STARTING.order:
-            return build_status(known, TaskState.STARTING, "starting", now)
-    if (known.status.healthy, bool(known.status.err)) != (healthy, bool(err)):
-        message = known.status.message
-        if known.status.state is TaskState.RUNNING:
-            message = RESTARTING_MESSAGE if known.seen.health == "starting" else "started"
-        return build_status(known, known.status.state, message, now, err)
+def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
+    assert tracked.seen is not None
+    if tracked.seen.failure:
+        return build_status(tracked, TaskState.FAILED, "failed", now, tracked.seen.failure)
+    healthy, err = tracked.seen.health in ("", "healthy"), ""
+    if tracked.seen.health == "unhealthy" and tracked.tolerates_unhealthy:
+        err = ": ".join(filter(None, (UNHEALTHY_ERROR, tracked.seen.last_words)))
+    elif tracked.seen.health == "unhealthy":
+        tracked.unhealthy = True
+    if tracked.status.state is not TaskState.RUNNING:
+        if (healthy or err) and not tracked.should_stop:
+            return build_status(tracked, TaskState.RUNNING, "started", now, err)
+        if tracked.status.state.order < TaskState.STARTING.order:
+            return build_status(tracked, TaskState.STARTING, "starting", now)
+    if (tracked.status.healthy, bool(tracked.status.err)) != (healthy, bool(err)):
+        message = tracked.status.message
+        if tracked.status.state is TaskState.RUNNING:
+            message = RESTARTING_MESSAGE if tracked.seen.health == "starting" else "started"
+        return build_status(tracked, tracked.status.state, message, now, err)
     return None
 
 
-def _advance_exited(known: TrackedTask, now: datetime) -> TaskStatus:
-    assert known.seen is not None
-    if known.unhealthy:
-        return _exit_failure_status(known, now, UNHEALTHY_ERROR)
-    if known.should_stop:
-        return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
-    if known.seen.ended:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
-        return build_status(known, TaskState.SHUTDOWN, "shutdown", now, known.seen.ended)
-    if known.seen.failure:
-        return build_status(known, TaskState.FAILED, "failed", now, known.seen.failure)
-    if known.seen.exit_code == 0:
-        return build_status(known, TaskState.COMPLETE, "finished", now)
-    return _exit_failure_status(known, now, "out of memory" if known.seen.oom_killed else "")
+def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
+    assert tracked.seen is not None
+    if tracked.unhealthy:
+        return _exit_failure_status(tracked, now, UNHEALTHY_ERROR)
+    if tracked.should_stop:
+        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
+    if tracked.seen.ended:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
+        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.seen.ended)
+    if tracked.seen.failure:
+        return build_status(tracked, TaskState.FAILED, "failed", now, tracked.seen.failure)
+    if tracked.seen.exit_code == 0:
+        return build_status(tracked, TaskState.COMPLETE, "finished", now)
+    return _exit_failure_status(tracked, now, "out of memory" if tracked.seen.oom_killed else "")
 
 
-def _exit_failure_status(known: TrackedTask, now: datetime, reason: str) -> TaskStatus:
-    assert known.seen is not None
-    text = ": ".join(filter(None, (f"task: non-zero exit ({known.seen.exit_code})", reason, known.seen.last_words)))
-    return build_status(known, TaskState.FAILED, "failed", now, text)
+def _exit_failure_status(tracked: TrackedTask, now: datetime, reason: str) -> TaskStatus:
+    assert tracked.seen is not None
+    text = ": ".join(filter(None, (f"task: non-zero exit ({tracked.seen.exit_code})", reason, tracked.seen.last_words)))
+    return build_status(tracked, TaskState.FAILED, "failed", now, text)
 
 
-def next_action(known: TrackedTask) -> ActionKind | None:
+def next_action(tracked: TrackedTask) -> ActionKind | None:
     """Return the action that moves the container toward its desired state, or None if there is nothing to do now."""
-    phase = known.seen.phase if known.seen is not None else None
+    phase = tracked.seen.phase if tracked.seen is not None else None
     if phase is ContainerPhase.RUNNING:
-        stop = known.should_stop or known.unhealthy or known.status.state.terminal
-        return ActionKind.STOP if stop else ActionKind.RENEW if known.has_stale_files else None
-    if known.task is None:
+        stop = tracked.should_stop or tracked.unhealthy or tracked.status.state.terminal
+        return ActionKind.STOP if stop else ActionKind.RENEW if tracked.has_stale_files else None
+    if tracked.task is None:
         return ActionKind.REMOVE
-    if phase is None and known.status.state is TaskState.PREPARING and known.complete:
+    if phase is None and tracked.status.state is TaskState.PREPARING and tracked.complete:
         return ActionKind.PREPARE
-    if phase is ContainerPhase.CREATED and known.status.state is TaskState.STARTING:
-        return ActionKind.RENEW if known.has_stale_files else ActionKind.START
+    if phase is ContainerPhase.CREATED and tracked.status.state is TaskState.STARTING:
+        return ActionKind.RENEW if tracked.has_stale_files else ActionKind.START
     return None
 
 
-def build_status(known: TrackedTask, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
-    seen, up_since = known.seen, _up_since(known.status, state, now)
-    if seen is None:
-        container = known.status.container_status
+def build_status(tracked: TrackedTask, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
+    observed, up_since = tracked.seen, _up_since(tracked.status, state, now)
+    if observed is None:
+        container = tracked.status.container_status
         return TaskStatus(
             timestamp=now, state=state, message=message, err=err, container_status=container, up_since=up_since
         )
@@ -198,10 +197,12 @@ def build_status(known: TrackedTask, state: TaskState, message: str, now: dateti
         state=state,
         message=message,
         err=err,
-        container_status=ContainerStatus(container_id=seen.container_id, pid=seen.pid, exit_code=seen.exit_code),
-        port_status=PortStatus(ports=list(seen.ports)) if seen.ports else None,
-        web_port=seen.web_port,
-        healthy=seen.health in ("", "healthy"),
+        container_status=ContainerStatus(
+            container_id=observed.container_id, pid=observed.pid, exit_code=observed.exit_code
+        ),
+        port_status=PortStatus(ports=list(observed.ports)) if observed.ports else None,
+        web_port=observed.web_port,
+        healthy=observed.health in ("", "healthy"),
         up_since=up_since,
     )
 

@@ -41,7 +41,7 @@ async def scrape_metric(engine: Engine, request: MetricRequest) -> float | str:
 async def _fetch(engine: Engine, request: MetricRequest) -> str:
     url = URL(request.url)
     host = url.host or ""
-    container = next((one for one in engine.containers.list() if one.labels.get(TASK_LABEL) == request.task), None)
+    container = next((c for c in engine.containers.list() if c.labels.get(TASK_LABEL) == request.task), None)
     if container is None or not container.running:
         raise Unavailable("no task runs that could ask")
     address = engine.networks.resolve_address(host, request.networks) if request.networks else "127.0.0.1"
@@ -51,33 +51,33 @@ async def _fetch(engine: Engine, request: MetricRequest) -> str:
         connector = aiohttp.TCPConnector(socket_factory=lambda _: socket, force_close=True)
         async with (
             aiohttp.ClientSession(connector=connector, headers={"Host": url.authority}) as session,
-            session.get(url.with_host(address), allow_redirects=False) as answer,
+            session.get(url.with_host(address), allow_redirects=False) as response,
         ):
-            if answer.status != 200:
-                raise Unavailable(f"it answers with status {answer.status}")
-            return await _read_body(answer.content)
+            if response.status != 200:
+                raise Unavailable(f"it answers with status {response.status}")
+            return await _read_body(response.content)
 
 
 async def _read_body(content: aiohttp.StreamReader) -> str:
-    found = b""
-    async for part in content.iter_any():
-        found += part
-        if len(found) > MAX_RESPONSE_SIZE:
+    body = b""
+    async for chunk in content.iter_any():
+        body += chunk
+        if len(body) > MAX_RESPONSE_SIZE:
             raise Unavailable(f"its answer has more than {MAX_RESPONSE_SIZE} bytes")
-    return found.decode(errors="replace")
+    return body.decode(errors="replace")
 
 
 def _parse_value(text: str, metric: str) -> float:
     """Parse a finite, non-negative value from the response. Raises Unavailable or ValueError."""
     if metric:
-        found = sum_samples(text, parse_selector(metric))
-        if found is None:
+        value = sum_samples(text, parse_selector(metric))
+        if value is None:
             raise Unavailable(f"it has no metric {metric}")
     else:
         try:
-            found = float(text)
+            value = float(text)
         except ValueError:
             raise Unavailable(f"{text[:40].strip()!r} is no number") from None
-    if not isfinite(found) or found < 0:
-        raise Unavailable(f"{found:g} is no number of anything")
-    return found
+    if not isfinite(value) or value < 0:
+        raise Unavailable(f"{value:g} is no number of anything")
+    return value

@@ -53,42 +53,42 @@ class ServiceNetworks:
 
     async def wait_programmed(self) -> None:
         """Wait until all earlier updates have been attempted. Failures count too, so that callers are never blocked indefinitely."""
-        asked = self._requested_generation
-        while self._attempted_generation < asked:
+        generation = self._requested_generation
+        while self._attempted_generation < generation:
             await self._attempt_done.wait()
 
     async def run(self) -> None:
         while True:
             await self._changed.wait()
             self._changed.clear()
-            asked = self._requested_generation
-            done = await self._apply(self._desired, _proxy_inputs(self._desired) if self._confirmed else None)
-            self._attempted_generation = asked
+            generation = self._requested_generation
+            ok = await self._apply(self._desired, _proxy_inputs(self._desired) if self._confirmed else None)
+            self._attempted_generation = generation
             self._attempt_done.set()
             self._attempt_done = asyncio.Event()
-            if not done or self._networks.conflicting_ports:
-                await wait_event(PORT_RETRY_INTERVAL if done else RETRY_DELAY, self._changed)
+            if not ok or self._networks.conflicting_ports:
+                await wait_event(PORT_RETRY_INTERVAL if ok else RETRY_DELAY, self._changed)
                 self._changed.set()
 
-    async def _apply(self, wanted: Assignments, web: ProxyInputs | None) -> bool:
+    async def _apply(self, desired: Assignments, web: ProxyInputs | None) -> bool:
         """Run every step, even after a failure, and return whether all succeeded.
 
         Unused networks are removed first, because new ones may reuse their subnets, as happens after joining a cluster. DNS names
         and VIPs come last, once their backends are reachable.
         """
         steps = [partial(self._networks.remove_unused, self._needed_networks)]
-        steps += [partial(self._networks.ensure_network, network) for network in wanted.networks.values()]
-        steps += [partial(self._program_peers, wanted.peers), partial(self._program_endpoints, wanted.endpoints, web)]
+        steps += [partial(self._networks.ensure_network, network) for network in desired.networks.values()]
+        steps += [partial(self._program_peers, desired.peers), partial(self._program_endpoints, desired.endpoints, web)]
         return all([await _try_step(step) for step in steps])
 
     def _needed_networks(self) -> set[str]:
         return self._in_use() | self._desired.networks.keys()
 
     async def _program_peers(self, peers: dict[str, Peer]) -> None:
-        wanted = peers, self._data_path()
-        if wanted != self._programmed_peers:
+        desired = peers, self._data_path()
+        if desired != self._programmed_peers:
             await self._networks.set_peers(list(peers.values()))
-            self._programmed_peers = wanted
+            self._programmed_peers = desired
 
     async def _program_endpoints(self, endpoints: dict[str, ServiceEndpoint], web: ProxyInputs | None) -> None:
         if (endpoints, web) != self._programmed or self._networks.conflicting_ports:

@@ -37,9 +37,8 @@ log = structlog.get_logger()
 
 class TaskVolumes:
     """Gates tasks on their volumes and hands over moving volumes.
-
-    Call `run` for the worker's lifetime and `serve` for each session. `node_id` returns the current node ID, and `saved` returns
-    the backup state of each volume.
+    Call `run` for the worker's lifetime and `serve` for each session. `node_id` returns the current node ID, and `backup_states`
+    returns the backup state of each volume.
     """
 
     def __init__(
@@ -60,24 +59,24 @@ class TaskVolumes:
 
     def set_desired(self, assignments: wire.Assignments) -> wire.Assignments:
         """Apply the placements. Return the assignments, with tasks set to SHUTDOWN if their volume's primary is another node."""
-        self._placements = {home.spec.name: home for home in assignments.homes.values()}
+        self._placements = {placement.spec.name: placement for placement in assignments.homes.values()}
         self._replicator.set_desired(assignments.homes, assignments.tasks)
         self._placements_changed.set()
         self._wake_waiters.fire(None)
-        elsewhere = {name for name, home in self._placements.items() if home.node_id != self._node_id()}
-        gone = {
+        remote = {name for name, placement in self._placements.items() if placement.node_id != self._node_id()}
+        evicted = {
             id: replace(task, desired_state=TaskState.SHUTDOWN)
-            for id, task in (assignments.tasks.items() if elsewhere else ())
-            if task.desired_state.order < TaskState.SHUTDOWN.order and not elsewhere.isdisjoint(_pinned_volumes(task))
+            for id, task in (assignments.tasks.items() if remote else ())
+            if task.desired_state.order < TaskState.SHUTDOWN.order and not remote.isdisjoint(_pinned_volumes(task))
         }
-        self._tasks = {**assignments.tasks, **gone} if gone else assignments.tasks
-        return replace(assignments, tasks=self._tasks) if gone else assignments
+        self._tasks = {**assignments.tasks, **evicted} if evicted else assignments.tasks
+        return replace(assignments, tasks=self._tasks) if evicted else assignments
 
     async def ensure_ready(self, task: Task, volumes: Iterable[str]) -> None:
         """Wait until the task may use these volumes on this node. Raises Unavailable."""
-        followed = _pinned_volumes(task)
-        known = [(name, self._placements[name]) for name in volumes if name in self._placements]
-        names = [name for name, home in known if name in followed or home.node_id == self._node_id()]
+        pinned = _pinned_volumes(task)
+        placed = [(name, self._placements[name]) for name in volumes if name in self._placements]
+        names = [name for name, placement in placed if name in pinned or placement.node_id == self._node_id()]
         await self._replicator.ensure_ready(())  # wait for the replica store to load after startup
         for name in names:
             self._check_not_lost(self._placements[name])
@@ -91,32 +90,36 @@ class TaskVolumes:
         """
         names = [point.name for point in container.record.mounts if point.rw and point.name in self._placements]
         slot = _slot_name(container)
-        before = [
+        predecessors = [
             other
             for name in names
             for other in find_writers(self._engine, name)
             if other is not container and _slot_name(other) == slot and self._is_shutting_down(other)
         ]
-        if going := [other for other in before if other.is_alive]:
-            ended = asyncio.create_task(_wait_for_exit(going))
-            ended.add_done_callback(lambda _: self._wake_waiters.fire(None))
+        if alive := [other for other in predecessors if other.is_alive]:
+            exited = asyncio.create_task(_wait_for_exit(alive))
+            exited.add_done_callback(lambda _: self._wake_waiters.fire(None))
             try:
                 while not self._is_shutting_down(container):
-                    if ended.done():
+                    if exited.done():
                         return
                     await self._wake_waiters.next_occurrence()
             finally:
-                ended.cancel()
+                exited.cancel()
             raise Unavailable("it was ended while it waited for the task before it")
 
     def _is_shutting_down(self, container: Container) -> bool:
         task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
         return task is None or task.desired_state.order >= TaskState.SHUTDOWN.order
 
-    def _check_not_lost(self, home: VolumeHome) -> None:
+    def _check_not_lost(self, placement: VolumeHome) -> None:
         """Raise Unavailable if the primary's data was deleted or lost, so that a new, empty volume cannot overwrite the replicas."""
-        if home.states and home.node_id == self._node_id() and not self._replicator.states()[home.spec.name].number:
-            name = home.spec.name
+        if (
+            placement.states
+            and placement.node_id == self._node_id()
+            and not self._replicator.states()[placement.spec.name].number
+        ):
+            name = placement.spec.name
             raise Unavailable(f"volume {name} is not here any more: a copy takes its place soon", ("volume", name))
 
     def request_report(self) -> None:
@@ -128,30 +131,30 @@ class TaskVolumes:
     async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         """Send the state of all volumes, and then each change."""
         await self._replicator.ensure_ready(())
-        told: dict[str, tuple[VolumeState, bool]] = {}
+        sent: dict[str, tuple[VolumeState, bool]] = {}
         while True:
             self._replicator.changed.clear()
-            now = {name: (state, name in self._placements) for name, state in self._collect_states().items()}
-            gone = {name: VolumeState() for name in told.keys() - now.keys()}
-            news = {name: state for name, (state, known) in now.items() if told.get(name) != (state, known)}
-            if news or gone or not told:
-                await send(wire.VolumeStates(states={**gone, **news}))
-            told = now
+            current = {name: (state, name in self._placements) for name, state in self._collect_states().items()}
+            removed = {name: VolumeState() for name in sent.keys() - current.keys()}
+            changed = {name: state for name, (state, placed) in current.items() if sent.get(name) != (state, placed)}
+            if changed or removed or not sent:
+                await send(wire.VolumeStates(states={**removed, **changed}))
+            sent = current
             await self._replicator.changed.wait()
             await asyncio.sleep(REPORT_BATCH_DELAY)
 
     def _collect_states(self) -> Mapping[str, VolumeState]:
-        saved = self._get_backup_states()
+        backups = self._get_backup_states()
         return {
-            name: self._merge_state(name, state, saved.get(name, VolumeState()))
+            name: self._merge_state(name, state, backups.get(name, VolumeState()))
             for name, state in self._replicator.states().items()
         }
 
-    def _merge_state(self, name: str, state: VolumeState, saved: VolumeState) -> VolumeState:
-        trouble = self._handover_errors.get(name) or state.trouble or saved.trouble
-        handed, backed_up = self._completed_handovers.get(name, 0), saved.backed_up
+    def _merge_state(self, name: str, state: VolumeState, backup: VolumeState) -> VolumeState:
+        error = self._handover_errors.get(name) or state.trouble or backup.trouble
+        handover, backed_up = self._completed_handovers.get(name, 0), backup.backed_up
         return replace(
-            state, handed=handed, trouble=trouble, backed_up=backed_up, saving=saved.saving, saved=saved.saved
+            state, handed=handover, trouble=error, backed_up=backed_up, saving=backup.saving, saved=backup.saved
         )
 
     # -- planned moves
@@ -159,57 +162,59 @@ class TaskVolumes:
     async def run(self) -> None:
         """Hand over each volume that the managers have closed for a move."""
         async with asyncio.TaskGroup() as group:
-            under_way: dict[tuple[str, int], asyncio.Task[None]] = {}
+            handovers: dict[tuple[str, int], asyncio.Task[None]] = {}
             while True:
                 self._placements_changed.clear()
                 closed = {
-                    (name, home.closing): home for name, home in self._placements.items() if self._needs_handover(home)
+                    (name, placement.closing): placement
+                    for name, placement in self._placements.items()
+                    if self._needs_handover(placement)
                 }
-                for key in under_way.keys() - closed.keys():
-                    under_way.pop(key).cancel()
-                for key in closed.keys() - under_way.keys():
-                    under_way[key] = group.create_task(self._hand_over(closed[key]), name=f"last copy of {key[0]}")
+                for key in handovers.keys() - closed.keys():
+                    handovers.pop(key).cancel()
+                for key in closed.keys() - handovers.keys():
+                    handovers[key] = group.create_task(self._hand_over(closed[key]), name=f"last copy of {key[0]}")
                 await self._placements_changed.wait()
 
-    def _needs_handover(self, home: VolumeHome) -> bool:
-        return home.closed and bool(home.moving) and home.node_id == self._node_id()
+    def _needs_handover(self, placement: VolumeHome) -> bool:
+        return placement.closed and bool(placement.moving) and placement.node_id == self._node_id()
 
-    async def _hand_over(self, home: VolumeHome) -> None:
-        name = home.spec.name
+    async def _hand_over(self, placement: VolumeHome) -> None:
+        name = placement.spec.name
         try:
             while True:
-                if await self._try_handover(home):
+                if await self._try_handover(placement):
                     break
                 await asyncio.sleep(HANDOVER_RETRY_DELAY if self._handover_errors.get(name) else HANDOVER_POLL_INTERVAL)
-            self._completed_handovers[name] = home.closing
-            log.info("a volume was handed over", volume=name, node=home.moving)
+            self._completed_handovers[name] = placement.closing
+            log.info("a volume was handed over", volume=name, node=placement.moving)
         finally:
             self._handover_errors.pop(name, None)
             self._replicator.changed.set()
 
-    async def _try_handover(self, home: VolumeHome) -> bool:
+    async def _try_handover(self, placement: VolumeHome) -> bool:
         """Run the final sync if no container uses the volume. Return whether the next primary now has all its data."""
-        name = home.spec.name
+        name = placement.spec.name
         if name not in {info.name for info in self._engine.volumes.list()}:
             return True
-        if users := [container for container in find_writers(self._engine, name) if container.is_alive]:
-            others = sorted(container.name for container in users if TASK_LABEL not in container.labels)
+        if writers := [container for container in find_writers(self._engine, name) if container.is_alive]:
+            others = sorted(container.name for container in writers if TASK_LABEL not in container.labels)
             self._record_handover_error(
                 name, f"container {', '.join(others)} uses the volume: stop it first" if others else ""
             )
             return False
         try:
-            await self._replicator.run_final_sync(name, home.moving)
+            await self._replicator.run_final_sync(name, placement.moving)
         except (ShoalError, OSError) as error:
             self._record_handover_error(name, str(error))
             return False
         return True
 
-    def _record_handover_error(self, name: str, trouble: str) -> None:
-        if trouble and self._handover_errors.get(name) != trouble:
-            log.warning("a volume cannot move yet", volume=name, reason=trouble)
+    def _record_handover_error(self, name: str, error: str) -> None:
+        if error and self._handover_errors.get(name) != error:
+            log.warning("a volume cannot move yet", volume=name, reason=error)
             self._replicator.changed.set()
-        self._handover_errors[name] = trouble
+        self._handover_errors[name] = error
 
 
 async def _wait_for_exit(containers: Iterable[Container]) -> None:
@@ -228,10 +233,12 @@ def _pinned_volumes(task: Task) -> set[str]:
     These are all volumes of a `shoal up` project, and otherwise those that have Shoal's volume labels.
     """
     container = task.spec.container_spec if task.spec else None
-    follows = COMPOSE_MODE_LABEL in (task.service_annotations or {})
+    is_compose = COMPOSE_MODE_LABEL in (task.service_annotations or {})
     mounts = container.mounts if container and task.slot else ()
     return {
-        SLOT_TEMPLATE.sub(str(task.slot), mount.source) for mount in mounts if follows or _has_placement_labels(mount)
+        SLOT_TEMPLATE.sub(str(task.slot), mount.source)
+        for mount in mounts
+        if is_compose or _has_placement_labels(mount)
     }
 
 

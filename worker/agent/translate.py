@@ -62,11 +62,11 @@ def container_config(task: Task, context: TemplateContext) -> ContainerConfig:
 
 
 def port_bindings(task: Task) -> dict[str, list[PortBinding] | None]:
-    found: dict[str, list[PortBinding]] = {}
+    bindings: dict[str, list[PortBinding]] = {}
     for port in task.endpoint_ports:
         binding = PortBinding(host_ip=port.host_ip, host_port=str(port.published_port or ""))
-        found.setdefault(_port_name(port), []).append(binding)
-    return {**found}
+        bindings.setdefault(_port_name(port), []).append(binding)
+    return {**bindings}
 
 
 def _port_name(port: PortConfig) -> str:
@@ -192,8 +192,8 @@ def security_options(privileges: Privileges | None) -> list[str]:
 def _selinux_options(context: SELinuxContext) -> list[str]:
     if context.disable:
         return ["label=disable"]
-    wishes = {"user": context.user, "role": context.role, "type": context.type, "level": context.level}
-    return [f"label={word}:{wish}" for word, wish in wishes.items() if wish]
+    fields = {"user": context.user, "role": context.role, "type": context.type, "level": context.level}
+    return [f"label={key}:{value}" for key, value in fields.items() if value]
 
 
 def _decode_seccomp_profile(encoded: str) -> str:
@@ -253,11 +253,11 @@ def networking_config(task: Task) -> NetworkingConfig:
 
 def endpoint_settings(attachment: NetworkAttachment, links: Sequence[str] = ()) -> EndpointSettings:
     """Convert an attachment, omitting its aliases: they belong to the service and resolve to its VIP."""
-    plain = [address.partition("/")[0] for address in attachment.addresses]
+    ips = [address.partition("/")[0] for address in attachment.addresses]
     return EndpointSettings(
         ipam_config=EndpointIPAMConfig(
-            ipv4_address=next((address for address in plain if ":" not in address), ""),
-            ipv6_address=next((address for address in plain if ":" in address), ""),
+            ipv4_address=next((address for address in ips if ":" not in address), ""),
+            ipv6_address=next((address for address in ips if ":" in address), ""),
         ),
         links=[*links] or None,
         driver_opts=attachment.driver_opts or None,

@@ -34,30 +34,28 @@ class UsageReporter:
         self._not_empty = asyncio.Event()
 
     async def run(self) -> None:
-        before, pause = await sample_node_usage(self._engine), FIRST_REPORT_DELAY
+        before, delay = await sample_node_usage(self._engine), FIRST_REPORT_DELAY
         while True:
-            await asyncio.sleep(pause)
-            now, at = await sample_node_usage(self._engine), int(time.time()) // REPORT_INTERVAL * REPORT_INTERVAL
-            self._pending.append(build_usage_report(at, before, now, self._service_ids_by_task()))
+            await asyncio.sleep(delay)
+            sample, at = await sample_node_usage(self._engine), int(time.time()) // REPORT_INTERVAL * REPORT_INTERVAL
+            self._pending.append(build_usage_report(at, before, sample, self._service_ids_by_task()))
             self._not_empty.set()
-            before, pause = now, at + REPORT_INTERVAL + self._sample_offset - time.time()
+            before, delay = sample, at + REPORT_INTERVAL + self._sample_offset - time.time()
 
     def _service_ids_by_task(self) -> dict[str, str]:
-        labels = (container.labels for container in self._engine.containers.list())
+        label_sets = (container.labels for container in self._engine.containers.list())
         return {
-            known[TASK_LABEL]: known[SERVICE_LABEL]
-            for known in labels
-            if TASK_LABEL in known and SERVICE_LABEL in known
+            item[TASK_LABEL]: item[SERVICE_LABEL] for item in label_sets if TASK_LABEL in item and SERVICE_LABEL in item
         }
 
     async def measure_load(self, request: wire.LoadRequest) -> wire.LoadReport:
-        answers = await asyncio.gather(*(scrape_metric(self._engine, number) for number in request.numbers.values()))
-        counted = await sample_task_usage(self._engine, frozenset(request.tasks))
-        found = {task: (used.cpu, used.memory) for task, used in counted.items()}
-        numbers = dict(zip(request.numbers, answers, strict=True))
+        values = await asyncio.gather(*(scrape_metric(self._engine, metric) for metric in request.numbers.values()))
+        counters = await sample_task_usage(self._engine, frozenset(request.tasks))
+        tasks = {task: (usage.cpu, usage.memory) for task, usage in counters.items()}
+        metrics = dict(zip(request.numbers, values, strict=True))
         at = time.monotonic()
         idle = await self._engine.networks.web.idle_seconds(request.visits) if request.visits else {}
-        return wire.LoadReport(id=request.id, at=at, tasks=found, numbers=numbers, idle=idle)
+        return wire.LoadReport(id=request.id, at=at, tasks=tasks, numbers=metrics, idle=idle)
 
     async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         while True:
@@ -68,23 +66,23 @@ class UsageReporter:
             self._not_empty.clear()
 
 
-def build_usage_report(at: int, before: UsageSample, now: UsageSample, services: Mapping[str, str]) -> wire.Usage:
+def build_usage_report(at: int, before: UsageSample, after: UsageSample, services: Mapping[str, str]) -> wire.Usage:
     """Compute the usage between two samples. `services` maps task IDs to service IDs. A new task's counters start from zero."""
-    seconds = max(now.at - before.at, 1e-3)
-    found: dict[str, wire.UsageSample] = {}
-    for task, counted in now.tasks.items():
+    seconds = max(after.at - before.at, 1e-3)
+    by_service: dict[str, wire.UsageSample] = {}
+    for task, counters in after.tasks.items():
         if service := services.get(task):
-            cpu, memory, network = found.get(service, (0.0, 0, 0))
+            cpu, memory, network = by_service.get(service, (0.0, 0, 0))
             last = before.tasks.get(task, _ZERO_COUNTERS)
-            found[service] = (
-                round(cpu + _counter_delta(last.cpu, counted.cpu) / seconds / 1e9, 4),
-                memory + counted.memory,
-                network + int(_counter_delta(last.network, counted.network) / seconds),
+            by_service[service] = (
+                round(cpu + _counter_delta(last.cpu, counters.cpu) / seconds / 1e9, 4),
+                memory + counters.memory,
+                network + int(_counter_delta(last.network, counters.network) / seconds),
             )
-    cpu = round(_counter_delta(before.node.cpu, now.node.cpu) / seconds / 1e9, 3)
-    return wire.Usage(at=at, node=(cpu, now.node.memory, now.disk.used if now.disk else 0), services=found)
+    cpu = round(_counter_delta(before.node.cpu, after.node.cpu) / seconds / 1e9, 3)
+    return wire.Usage(at=at, node=(cpu, after.node.memory, after.disk.used if after.disk else 0), services=by_service)
 
 
-def _counter_delta(before: int, now: int) -> int:
+def _counter_delta(before: int, after: int) -> int:
     """Return a counter's increase, allowing for the reset when a container restarts."""
-    return now - before if now >= before else now
+    return after - before if after >= before else after

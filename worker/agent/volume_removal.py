@@ -37,9 +37,9 @@ class VolumeRemover:
         self._requests: Mapping[str, Volume] = {}
         self._changed = asyncio.Event()
 
-    def set_desired(self, wishes: Mapping[str, Volume]) -> None:
-        if wishes is not self._requests:
-            self._requests = wishes
+    def set_desired(self, removals: Mapping[str, Volume]) -> None:
+        if removals is not self._requests:
+            self._requests = removals
             self._changed.set()
 
     def volume_names(self) -> list[str] | None:
@@ -58,32 +58,32 @@ class VolumeRemover:
         return self._option_digests
 
     def _refresh_cache(self) -> None:
-        if (listed := self._volumes.list()) is self._cached_listing:
+        if (volumes := self._volumes.list()) is self._cached_listing:
             return
-        names = [volume.name for volume in listed if ANONYMOUS_LABEL not in (volume.labels or {})]
-        marks = {volume.name: options_fingerprint(volume.options) for volume in listed if volume.options}
-        few = len(names) <= MAX_REPORTED_VOLUMES and sum(map(len, names)) <= MAX_TOTAL_NAME_LENGTH
-        self._volume_names, self._option_digests = (names, marks) if few else (None, None)
-        self._stack_names = sorted({stack for volume in listed if (stack := (volume.labels or {}).get(STACK_LABEL))})
-        self._cached_listing = listed
+        names = [volume.name for volume in volumes if ANONYMOUS_LABEL not in (volume.labels or {})]
+        digests = {volume.name: options_fingerprint(volume.options) for volume in volumes if volume.options}
+        fits = len(names) <= MAX_REPORTED_VOLUMES and sum(map(len, names)) <= MAX_TOTAL_NAME_LENGTH
+        self._volume_names, self._option_digests = (names, digests) if fits else (None, None)
+        self._stack_names = sorted({stack for volume in volumes if (stack := (volume.labels or {}).get(STACK_LABEL))})
+        self._cached_listing = volumes
 
     async def run(self) -> None:
         while True:
             self._changed.clear()
-            wanted = self._requests
-            self.completed_ids = tuple([id for id, wish in wanted.items() if await self._try_fulfill(wish)])
-            await wait_event(RETRY_DELAY if len(self.completed_ids) < len(wanted) else None, self._changed)
+            removals = self._requests
+            self.completed_ids = tuple([id for id, removal in removals.items() if await self._try_fulfill(removal)])
+            await wait_event(RETRY_DELAY if len(self.completed_ids) < len(removals) else None, self._changed)
 
-    async def _try_fulfill(self, wish: Volume) -> bool:
-        names = [wish.spec.name]
-        if names == [anonymous_volume_pattern(wish.spec.labels.get(STACK_LABEL, ""))]:
+    async def _try_fulfill(self, removal: Volume) -> bool:
+        names = [removal.spec.name]
+        if names == [anonymous_volume_pattern(removal.spec.labels.get(STACK_LABEL, ""))]:
             names = [volume.name for volume in self._volumes.list() if ANONYMOUS_LABEL in (volume.labels or {})]
-        return all([await self._try_remove(name, wish) for name in names])
+        return all([await self._try_remove(name, removal) for name in names])
 
-    async def _try_remove(self, name: str, wish: Volume) -> bool:
+    async def _try_remove(self, name: str, removal: Volume) -> bool:
         """Remove the volume, and return False if that must be retried. A volume of another stack, or a newer one, is left intact."""
         try:
-            if _matches_request(self._volumes.get(name), wish):
+            if _matches_request(self._volumes.get(name), removal):
                 await self._volumes.remove(name)
         except NotFound:
             return True
@@ -95,8 +95,8 @@ class VolumeRemover:
         return True
 
 
-def _matches_request(volume: VolumeInfo, wish: Volume) -> bool:
+def _matches_request(volume: VolumeInfo, removal: Volume) -> bool:
     """Return whether the request applies to this volume. A request without a stack matches a volume of any stack."""
-    stack = wish.spec.labels.get(STACK_LABEL)
-    same = stack is None or (volume.labels or {}).get(STACK_LABEL) == stack
-    return same and datetime.fromisoformat(volume.created_at) <= wish.created_at
+    stack = removal.spec.labels.get(STACK_LABEL)
+    same_stack = stack is None or (volume.labels or {}).get(STACK_LABEL) == stack
+    return same_stack and datetime.fromisoformat(volume.created_at) <= removal.created_at

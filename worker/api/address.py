@@ -25,6 +25,6 @@ def advertised_tcp_host(settings: Settings, membership: Membership) -> str:
         name, _, port = host.removeprefix("tcp://").rpartition(":")
         if host.startswith("tcp://"):
             bound = name.strip("[]")
-            own = membership.swarm_info()["NodeAddr"] if bound in _WILDCARD_ADDRESSES else bound
-            return f"tcp://{join_host_port(next(iter(settings.tls_names), own), int(port))}"
+            address = membership.swarm_info()["NodeAddr"] if bound in _WILDCARD_ADDRESSES else bound
+            return f"tcp://{join_host_port(next(iter(settings.tls_names), address), int(port))}"
     return ""

@@ -31,15 +31,15 @@ from worker.runtime.users import resolve_user
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    files, whole = _PathEndpoints(engine), _RootfsEndpoints(engine)
+    files, rootfs = _PathEndpoints(engine), _RootfsEndpoints(engine)
     return [
         web.head("/containers/{id}/archive", files.stat),
         web.get("/containers/{id}/archive", files.get, allow_head=False),
         web.put("/containers/{id}/archive", files.put),
         web.post("/containers/{id}/archive/remove", files.remove),
-        web.get("/containers/{id}/export", whole.export),
-        web.get("/containers/{id}/changes", whole.changes),
-        web.post("/commit", whole.commit),
+        web.get("/containers/{id}/export", rootfs.export),
+        web.get("/containers/{id}/changes", rootfs.changes),
+        web.post("/commit", rootfs.commit),
     ]
 
 
@@ -92,10 +92,10 @@ class _PathEndpoints:
     async def remove(self, request: web.Request) -> web.Response:
         """Remove paths from a container. This is a Shoal extension: Docker can only do so by running a command in it."""
         container = self._engine.containers.get(request.match_info["id"])
-        wanted = await http.read_json(request, _RemovePathsRequest)
+        body = await http.read_json(request, _RemovePathsRequest)
 
         async def paths() -> AsyncIterator[bytes]:
-            yield msgspec.json.encode(wanted.paths)
+            yield msgspec.json.encode(body.paths)
 
         async with _container_root(self._engine, container) as view:
             await run_job("remove", paths(), **view)
@@ -123,8 +123,8 @@ class _RootfsEndpoints:
 
     async def changes(self, request: web.Request) -> web.Response:
         container = self._engine.containers.get(request.match_info["id"])
-        found = await self._engine.images.changes(container.id)
-        return http.json_response([{"Path": change.path, "Kind": change.kind} for change in found] or None)
+        changes = await self._engine.images.changes(container.id)
+        return http.json_response([{"Path": change.path, "Kind": change.kind} for change in changes] or None)
 
     async def commit(self, request: web.Request) -> web.Response:
         override = await _optional_config(request)
@@ -156,11 +156,11 @@ async def _frozen(engine: Engine, container: Container, *, wanted: bool) -> Asyn
         yield
         return
     async with container.lock:
-        stands = await _try_freeze(engine, container)
+        frozen = await _try_freeze(engine, container)
         try:
             yield
         finally:
-            if stands:
+            if frozen:
                 with suppress(Conflict, NotFound):  # it was already exiting
                     await engine.runtime.resume(container.id)
 
@@ -184,7 +184,7 @@ async def _container_root(engine: Engine, container: Container) -> AsyncIterator
     """
     user = f"files-of-{container.id}-{hex_id()[:8]}"  # unique for each concurrent reader
     binds: list[dict[str, Any]] = []
-    taken: list[MountPoint] = []
+    acquired: list[MountPoint] = []
     try:
         async with engine.images.components.roots.temporary_mount(container.id) as root:
             for point in container.record.mounts:
@@ -192,19 +192,19 @@ async def _container_root(engine: Engine, container: Container) -> AsyncIterator
                     continue
                 source = point.source
                 if point.type == "volume":
-                    taken.append(point)
+                    acquired.append(point)
                     source = str(await engine.volumes.acquire(point.name, user))
                 bind = {"source": source, "inside": point.subpath, "target": point.destination}
                 binds.append({**bind, "read_only": not point.rw})
-            users = user_namespace_path(engine.images.components.roots.mounted_user_namespace(container.id))
-            with _process_root(container) as seen:
-                if seen:
-                    yield {"root": seen, "users": users}
+            userns = user_namespace_path(engine.images.components.roots.mounted_user_namespace(container.id))
+            with _process_root(container) as proc_root:
+                if proc_root:
+                    yield {"root": proc_root, "users": userns}
                 else:
-                    only = {"binds": binds, "read_only": container.host.readonly_rootfs}
-                    yield {"root": str(root), "users": users, **only}
+                    options = {"binds": binds, "read_only": container.host.readonly_rootfs}
+                    yield {"root": str(root), "users": userns, **options}
     finally:
-        for point in taken:
+        for point in acquired:
             await engine.volumes.release(point.name, user)
             if point.anonymous and container.removed_with_volumes:
                 with suppress(Conflict, NotFound):

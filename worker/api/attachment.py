@@ -80,31 +80,31 @@ class Attachment:
                     tasks = [group.create_task(self._spool_output()), group.create_task(self._send_output())]
                     if self._options.stdin:
                         tasks.append(group.create_task(self._copy_input()))
-                    ending = await self._outcome
+                    outcome = await self._outcome
                     for task in tasks:
                         task.cancel()
-            return ending
+            return outcome
         finally:
             self._spool.close()
             self._streams.close()
 
-    def _finish(self, ending: AttachOutcome) -> None:
+    def _finish(self, outcome: AttachOutcome) -> None:
         if not self._outcome.done():
-            self._outcome.set_result(ending)
+            self._outcome.set_result(outcome)
 
     async def _spool_output(self) -> None:
         try:
-            while (piece := await self._streams.read()) is not None:
-                if piece[0] in self._options.outputs:
-                    self._spool.put(*piece)
+            while (chunk := await self._streams.read()) is not None:
+                if chunk[0] in self._options.outputs:
+                    self._spool.put(*chunk)
             self._spool.write_eof()
         except SpoolOverflow:
             self._finish(AttachOutcome.SLOW)
 
     async def _send_output(self) -> None:
         try:
-            while (piece := await self._spool.get()) is not None:
-                await (self._client.send_frame(*piece) if self._options.multiplexed else self._client.send(piece[1]))
+            while (chunk := await self._spool.get()) is not None:
+                await (self._client.send_frame(*chunk) if self._options.multiplexed else self._client.send(chunk[1]))
             self._finish(AttachOutcome.ENDED)
         except ConnectionError:
             self._finish(AttachOutcome.GONE)
@@ -114,8 +114,8 @@ class Attachment:
         keys = DetachFilter(self._options.keys) if self._options.keys else None
         try:
             while data := await self._client.read():
-                passed, detached = keys.feed(data) if keys else (data, False)
-                await self._write_stdin(passed)
+                forwarded, detached = keys.feed(data) if keys else (data, False)
+                await self._write_stdin(forwarded)
                 if detached:
                     self._finish(AttachOutcome.DETACHED)
                     return
@@ -177,17 +177,17 @@ class DetachFilter:
 
     def feed(self, data: bytes) -> tuple[bytes, bool]:
         """Return the bytes to forward to the process, and whether the sequence is complete."""
-        passed = bytearray()
+        forwarded = bytearray()
         for byte in data:
             if byte == self._keys[self._matched]:
                 self._matched += 1
                 if self._matched == len(self._keys):
-                    return bytes(passed), True
+                    return bytes(forwarded), True
                 continue
-            passed += self._keys[: self._matched]
+            forwarded += self._keys[: self._matched]
             self._matched = 0
             if byte == self._keys[0]:
                 self._matched = 1
             else:
-                passed.append(byte)
-        return bytes(passed), False
+                forwarded.append(byte)
+        return bytes(forwarded), False

@@ -69,7 +69,7 @@ class AuditLog:
     @web.middleware
     async def record_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         caller.set_caller(caller.DAEMON)  # the previous request on this connection may be another user's
-        began, status = time.monotonic(), STATUS_CLIENT_CLOSED
+        start, status = time.monotonic(), STATUS_CLIENT_CLOSED
         try:
             response = await handler(request)
             status = response.status
@@ -77,16 +77,16 @@ class AuditLog:
         finally:
             path = _VERSION_PREFIX.sub("", request.path)
             if not request.get(SKIP_AUDIT_KEY) and (should_audit(request.method, path) or status in (401, 403)):
-                self._queue.put(self._format_entry(request, path, status, time.monotonic() - began))
+                self._queue.put(self._format_entry(request, path, status, time.monotonic() - start))
 
     def _format_entry(self, request: web.Request, path: str, status: int, seconds: float) -> bytes:
-        who = caller.current()
+        user = caller.current()
         line = {
             "time": datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
             "node": self._membership.node_id,
-            "user": who.name,
-            "role": who.role,
-            "address": who.address or request.remote or "",
+            "user": user.name,
+            "role": user.role,
+            "address": user.address or request.remote or "",
             "method": request.method,
             "path": mask_credentials(path)[:MAX_FIELD_LENGTH],
             **{

@@ -52,8 +52,8 @@ class ApiAuthenticator:
         connection = request.get_extra_info("ssl_object")
         if connection is None:
             return await authenticate_local(request, handler)
-        shown = await self._authenticate_user(request, connection)
-        if shown is None:
+        credential = await self._authenticate_user(request, connection)
+        if credential is None:
             subject = connection.getpeercert()["subject"]
             caller.set_caller(
                 Caller(", ".join(sorted(_subject_values(subject, "commonName"))), address=request.remote or "")
@@ -63,14 +63,14 @@ class ApiAuthenticator:
                     f"this client's certificate (OU={METRICS_OU}) is for GET /metrics only: use another one"
                 )
             return await handler(request)
-        user = shown.user
-        asker = Caller(user.name, user.role, user.stacks, request.remote or "")
-        caller.set_caller(asker)
+        user = credential.user
+        identity = Caller(user.name, user.role, user.stacks, request.remote or "")
+        caller.set_caller(identity)
         method, _, path = route_name(request).partition(" ")
         if path:
-            route_policy.check_route_access(asker, method, path)
-        with self._users.track_connection(shown, request.transport):
-            return await redact_response(await handler(request), asker)
+            route_policy.check_route_access(identity, method, path)
+        with self._users.track_connection(credential, request.transport):
+            return await redact_response(await handler(request), identity)
 
     async def _authenticate_user(self, request: web.Request, connection: ssl.SSLObject) -> AuthenticatedUser | None:
         """Return the cluster user's credential, or None for a certificate signed by --tls-ca. Raises Unauthorized and Unavailable."""
@@ -95,20 +95,20 @@ async def _local_caller(request: web.Request) -> Caller:
     connection = request.get_extra_info("socket")
     if connection is None or connection.family != socket.AF_UNIX:
         return Caller(address=request.remote or "")
-    _, user, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-    return Caller(_user_name_cache.get(user) or await asyncio.to_thread(_look_up_user_name, user))
+    _, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    return Caller(_user_name_cache.get(uid) or await asyncio.to_thread(_look_up_user_name, uid))
 
 
 _user_name_cache: dict[int, str] = {}
 
 
-def _look_up_user_name(user: int) -> str:
+def _look_up_user_name(uid: int) -> str:
     """Look up and cache a user name. Blocking, since the user database may be remote."""
     try:
-        _user_name_cache[user] = pwd.getpwuid(user).pw_name
+        _user_name_cache[uid] = pwd.getpwuid(uid).pw_name
     except KeyError:
-        return str(user)
-    return _user_name_cache[user]
+        return str(uid)
+    return _user_name_cache[uid]
 
 
 def _subject_values(subject: Iterable[Iterable[tuple[str, str]]], field: str) -> set[str]:

@@ -79,20 +79,20 @@ class TargetEndpoints:
 
     async def list(self, _: web.Request) -> web.Response:
         """List the targets without their keys or credentials."""
-        own = [
+        local = [
             TargetSummary(
-                name=mask_credentials(one.name),
-                repository=mask_credentials(one.repository),
-                env=sorted(one.environment),
+                name=mask_credentials(target.name),
+                repository=mask_credentials(target.repository),
+                env=sorted(target.environment),
                 cluster=False,
             )
-            for one in self._backups.targets.list()
+            for target in self._backups.targets.list()
         ]
         shared = [
-            TargetSummary(name=one.name, repository=one.repository, env=one.variables, cluster=True)
-            for one in await self._cluster_targets()
+            TargetSummary(name=target.name, repository=target.repository, env=target.variables, cluster=True)
+            for target in await self._cluster_targets()
         ]
-        return http.json_response(sorted([*own, *shared], key=lambda one: one.name))
+        return http.json_response(sorted([*local, *shared], key=lambda target: target.name))
 
     async def _cluster_targets(self) -> Sequence[BackupTargetSpec]:
         if not self._uses_cluster_targets:
@@ -101,12 +101,12 @@ class TargetEndpoints:
 
     async def add(self, request: web.Request) -> web.Response:
         """Add a target, generating a key if none is known and initializing the repository if it does not exist."""
-        given = (await http.read_json(request, TargetRequest)).to_target()
+        requested = (await http.read_json(request, TargetRequest)).to_target()
         targets = self._backups.targets
-        if any(one.name == given.name for one in targets.list()):
-            raise Conflict(f"a target named {given.name} is there already: remove it first, or choose another name")
-        known = given.key or targets.find_key(given.repository)
-        target = replace(given, key=known or generate_repository_key())
+        if any(other.name == requested.name for other in targets.list()):
+            raise Conflict(f"a target named {requested.name} is there already: remove it first, or choose another name")
+        known_key = requested.key or targets.find_key(requested.repository)
+        target = replace(requested, key=known_key or generate_repository_key())
         if self._uses_cluster_targets:
             await self._manager.call("POST", TARGETS_PATH, target)
             site = msgspec.json.decode(
@@ -122,7 +122,7 @@ class TargetEndpoints:
                 await self._backups.ensure_repository(target)
         except ShoalError as error:
             warning = error.message
-        return http.json_response(TargetCreatedResponse(key="" if known else target.key, warning=warning), 201)
+        return http.json_response(TargetCreatedResponse(key="" if known_key else target.key, warning=warning), 201)
 
     async def remove(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]

@@ -68,13 +68,13 @@ class CheckRequest(BackupRequestBase, frozen=True, kw_only=True):
 class BackupExecutor(Protocol):
     """Executes backup requests, either on this node or on the node that has the volume."""
 
-    def back_up(self, asked: BackupRequest) -> ProgressMessages: ...
+    def back_up(self, request: BackupRequest) -> ProgressMessages: ...
 
-    def restore(self, asked: RestoreRequest) -> ProgressMessages: ...
+    def restore(self, request: RestoreRequest) -> ProgressMessages: ...
 
-    def check(self, asked: CheckRequest) -> ProgressMessages: ...
+    def check(self, request: CheckRequest) -> ProgressMessages: ...
 
-    async def snapshots(self, asked: SnapshotsRequest) -> Any: ...
+    async def snapshots(self, request: SnapshotsRequest) -> Any: ...
 
 
 class LocalBackupExecutor:
@@ -83,42 +83,42 @@ class LocalBackupExecutor:
     def __init__(self, backups: BackupOperations) -> None:
         self._backups = backups
 
-    def back_up(self, asked: BackupRequest) -> ProgressMessages:
-        return self._backups.back_up(asked.volume, asked.resolved_target, asked.key)
+    def back_up(self, request: BackupRequest) -> ProgressMessages:
+        return self._backups.back_up(request.volume, request.resolved_target, request.key)
 
-    def restore(self, asked: RestoreRequest) -> ProgressMessages:
+    def restore(self, request: RestoreRequest) -> ProgressMessages:
         return self._backups.restore(
-            asked.volume,
-            asked.resolved_target,
-            to=asked.to,
-            at=asked.at,
-            node=asked.node,
-            key=asked.key,
-            set_aside=asked.set_aside,
+            request.volume,
+            request.resolved_target,
+            to=request.to,
+            at=request.at,
+            node=request.node,
+            key=request.key,
+            set_aside=request.set_aside,
         )
 
-    def check(self, asked: CheckRequest) -> ProgressMessages:
-        return self._backups.check(asked.resolved_target, data=asked.data, key=asked.key)
+    def check(self, request: CheckRequest) -> ProgressMessages:
+        return self._backups.check(request.resolved_target, data=request.data, key=request.key)
 
-    async def snapshots(self, asked: SnapshotsRequest) -> Any:
-        return await self._backups.list_snapshots(asked.resolved_target, asked.volume, asked.key)
+    async def snapshots(self, request: SnapshotsRequest) -> Any:
+        return await self._backups.list_snapshots(request.resolved_target, request.volume, request.key)
 
 
-def backup_routes(worker: BackupExecutor) -> list[web.RouteDef]:
+def backup_routes(executor: BackupExecutor) -> list[web.RouteDef]:
     """Return the backup routes. Progress is streamed as JSON lines, as for a pull."""
 
     async def back_up(request: web.Request) -> web.StreamResponse:
-        return await stream_json_messages(request, worker.back_up(await http.read_json(request, BackupRequest)))
+        return await stream_json_messages(request, executor.back_up(await http.read_json(request, BackupRequest)))
 
     async def snapshots(request: web.Request) -> web.Response:
         """List snapshots. This is a POST because a target address may contain a password."""
-        return http.json_response(await worker.snapshots(await http.read_json(request, SnapshotsRequest)))
+        return http.json_response(await executor.snapshots(await http.read_json(request, SnapshotsRequest)))
 
     async def restore(request: web.Request) -> web.StreamResponse:
-        return await stream_json_messages(request, worker.restore(await http.read_json(request, RestoreRequest)))
+        return await stream_json_messages(request, executor.restore(await http.read_json(request, RestoreRequest)))
 
     async def check(request: web.Request) -> web.StreamResponse:
-        return await stream_json_messages(request, worker.check(await http.read_json(request, CheckRequest)))
+        return await stream_json_messages(request, executor.check(await http.read_json(request, CheckRequest)))
 
     return [
         web.post(f"{VOLUMES_PATH}/backup", back_up),

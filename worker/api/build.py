@@ -113,13 +113,13 @@ class _BuildEndpoints:
 
         try:
             return await self._stream_build(request, self._load_from_listing)
-        except ContentsMissing as lacking:
-            return http.json_response({"message": lacking.message, "Wanted": lacking.file_indexes}, lacking.status)
+        except ContentsMissing as error:
+            return http.json_response({"message": error.message, "Wanted": error.file_indexes}, error.status)
 
     async def _stream_build(self, request: web.Request, load: ContextLoader) -> web.StreamResponse:
-        wanted = _parse_build_request(request)
+        spec = _parse_build_request(request)
         client = await self._build_client(request)
-        lines = self._run_build(request, wanted, client, load)
+        lines = self._run_build(request, spec, client, load)
         async with aclosing(lines):
             async with http.while_connected(request):
                 first = await anext(lines, b"")
@@ -141,32 +141,33 @@ class _BuildEndpoints:
         return _HeaderClient(request, _parse_secrets(request), self.agents)
 
     async def _run_build(
-        self, request: web.Request, wanted: BuildRequest, client: BuildClient, load: ContextLoader
+        self, request: web.Request, spec: BuildRequest, client: BuildClient, load: ContextLoader
     ) -> AsyncGenerator[bytes, None]:
         from worker.images.distribution.progress import stream_progress
 
         async with AsyncExitStack() as stack:
             helpers = await stack.enter_async_context(self._engine.builder.helper_pool())
-            folder = await stack.enter_async_context(self._engine.builder.workspace())
-            board = _create_trace_state(request)
-            wanted, context = await load(request, wanted, _LoadResources(client, folder, board, helpers, stack))
-            if further := _parse_optional_json(request.query.get("contexts"), dict[str, str], {}):
-                sent = folder if context.identity else context.folder  # never move files out of a cached directory
-                wanted = await self._add_named_contexts(further, wanted, sent, client, helpers, stack)
+            workspace = await stack.enter_async_context(self._engine.builder.workspace())
+            trace = _create_trace_state(request)
+            spec, context = await load(request, spec, _LoadResources(client, workspace, trace, helpers, stack))
+            if named := _parse_optional_json(request.query.get("contexts"), dict[str, str], {}):
+                # never move files out of a cached directory
+                source_dir = workspace if context.identity else context.folder
+                spec = await self._add_named_contexts(named, spec, source_dir, client, helpers, stack)
             files = [export for export in _parse_exports(request) if export.kind != "moby"]
             if files:  # export files instead of tagging an image
-                wanted = msgspec.structs.replace(wanted, tags=())
+                spec = msgspec.structs.replace(spec, tags=())
             quiet = http.query_bool(request, "q")
 
-            leftovers = self._intermediate_containers(request)
+            intermediates = self._intermediate_containers(request)
 
             async def run_and_export(progress: ProgressReporter) -> None:
-                watch = _create_formatter(request, progress, board, leftovers, quiet=quiet)
+                formatter = _create_formatter(request, progress, trace, intermediates, quiet=quiet)
                 async with self._tracker.track(request.query.get("buildid", "")):
-                    image = await self._engine.builder.build(wanted, context, watch, client, helpers, leftovers)
+                    image = await self._engine.builder.build(spec, context, formatter, client, helpers, intermediates)
                 for export in files:
-                    await self._buildkit.send_files(client, board, export, image)
-                watch.report_result(image, wanted.tags)
+                    await self._buildkit.send_files(client, trace, export, image)
+                formatter.report_result(image, spec.tags)
                 if quiet:
                     progress.put({"stream": f"{image}\n"})
 
@@ -180,21 +181,21 @@ class _BuildEndpoints:
             return None
         from worker.builder.intermediate import IntermediateContainers
 
-        every = http.query_bool(request, "forcerm")
-        succeeded = not (every or http.query_bool(request, "rm", default=True))
-        return IntermediateContainers(self._engine.containers, succeeded=succeeded, failed=not every)
+        force = http.query_bool(request, "forcerm")
+        succeeded = not (force or http.query_bool(request, "rm", default=True))
+        return IntermediateContainers(self._engine.containers, succeeded=succeeded, failed=not force)
 
-    async def _load_context(self, request: web.Request, wanted: BuildRequest, means: _LoadResources) -> LoadedBuild:
+    async def _load_context(self, request: web.Request, spec: BuildRequest, resources: _LoadResources) -> LoadedBuild:
         """Load the context from the source that the `remote` parameter selects."""
         if request.query.get("remote") == REMOTE_SESSION:
-            return await self._load_from_session(wanted, means)
+            return await self._load_from_session(spec, resources)
         if request.query.get("remote") == UPLOAD_REQUEST:
-            async with self._tracker.claim_context(request.query.get("buildid", "")) as other:
-                return await self._load_from_request(other, wanted, means)
-        return await self._load_from_request(request, wanted, means)
+            async with self._tracker.claim_context(request.query.get("buildid", "")) as upload:
+                return await self._load_from_request(upload, spec, resources)
+        return await self._load_from_request(request, spec, resources)
 
     async def _load_from_listing(
-        self, request: web.Request, wanted: BuildRequest, means: _LoadResources
+        self, request: web.Request, spec: BuildRequest, resources: _LoadResources
     ) -> LoadedBuild:
         """Update the mirrored directory from the request and use it as the context. Raises an error that lists any missing files."""
         from worker.builder.contexts import split_leading_dockerfile
@@ -202,30 +203,33 @@ class _BuildEndpoints:
 
         if not (name := request.query.get("folder")):
             raise InvalidArgument("the name of the client's folder is missing: give it as folder=…")
-        text, transfer = await split_leading_dockerfile(stream_request_body(request), wanted.dockerfile_name)
-        folder = await means.stack.enter_async_context(self._engine.builder.persistent_workspace(name))
-        return msgspec.structs.replace(wanted, dockerfile=text), await update_mirror(
-            means.helpers, folder, "shoal", transfer
+        text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
+        mirror = await resources.stack.enter_async_context(self._engine.builder.persistent_workspace(name))
+        return msgspec.structs.replace(spec, dockerfile=text), await update_mirror(
+            resources.helpers, mirror, "shoal", transfer
         )
 
     async def _load_from_request(
-        self, request: web.Request, wanted: BuildRequest, means: _LoadResources
+        self, request: web.Request, spec: BuildRequest, resources: _LoadResources
     ) -> LoadedBuild:
         """Fetch or unpack the context and read its Dockerfile."""
         from worker.builder.contexts import fetch_remote, read_dockerfile, receive_context
         from worker.builder.gitclone import clone_source
 
-        remote, folder = request.query.get("remote", ""), means.folder
-        name, room = wanted.dockerfile_name, self._engine.images.components.layout.free_bytes()
+        remote, workspace = request.query.get("remote", ""), resources.folder
+        name, free = spec.dockerfile_name, self._engine.images.components.layout.free_bytes()
         body = fetch_remote(remote) if remote else stream_request_body(request)
         if source := parse_git(remote):
-            context = BuildContext(folder=await clone_source(source, folder, means.client))
+            context = BuildContext(folder=await clone_source(source, workspace, resources.client))
             text = read_dockerfile(context.folder, name)
         elif request.query.get("contexts"):  # named contexts are moved out of the unpacked archive
-            text, context = await receive_context(body, folder, name, means.helpers, room), BuildContext(folder=folder)
+            text, context = (
+                await receive_context(body, workspace, name, resources.helpers, free),
+                BuildContext(folder=workspace),
+            )
         else:
-            text, context = await self._archives.receive(body, folder, name, means.helpers, room)
-        return msgspec.structs.replace(wanted, dockerfile=text), context
+            text, context = await self._archives.receive(body, workspace, name, resources.helpers, free)
+        return msgspec.structs.replace(spec, dockerfile=text), context
 
     @cached_property
     def _archives(self) -> ArchiveContexts:
@@ -235,9 +239,9 @@ class _BuildEndpoints:
 
     async def _add_named_contexts(
         self,
-        given: dict[str, str],
-        wanted: BuildRequest,
-        sent: Path,
+        named: dict[str, str],
+        spec: BuildRequest,
+        source_dir: Path,
         client: BuildClient,
         helpers: HelperPool,
         stack: AsyncExitStack,
@@ -245,27 +249,27 @@ class _BuildEndpoints:
         """Return the request with its additional named contexts."""
         from worker.builder.contexts import resolve_named_contexts
 
-        apart = await stack.enter_async_context(self._engine.builder.workspace())
-        room = self._engine.images.components.layout.free_bytes()
-        contexts = await resolve_named_contexts(given, sent, apart, client, helpers, room)
-        return msgspec.structs.replace(wanted, contexts=contexts)
+        workspace = await stack.enter_async_context(self._engine.builder.workspace())
+        free = self._engine.images.components.layout.free_bytes()
+        contexts = await resolve_named_contexts(named, source_dir, workspace, client, helpers, free)
+        return msgspec.structs.replace(spec, contexts=contexts)
 
-    async def _load_from_session(self, wanted: BuildRequest, means: _LoadResources) -> LoadedBuild:
+    async def _load_from_session(self, spec: BuildRequest, resources: _LoadResources) -> LoadedBuild:
         """Load the context and Dockerfile from the client's BuildKit session."""
         from worker.builder.buildkit.attributes import FrontendOptions
         from worker.builder.buildkit.session import BuildSession
         from worker.builder.buildkit.sources import SourceFetcher
 
-        client, folder, board, helpers, stack = means
-        if board is None or not isinstance(client, BuildSession):
+        client, workspace, trace, helpers, stack = resources
+        if trace is None or not isinstance(client, BuildSession):
             raise InvalidArgument(f"remote={REMOTE_SESSION} needs version=2, and session=ID of a session that is open")
 
         async def open_cached_dir(name: str) -> Path:
             return await stack.enter_async_context(self._engine.builder.persistent_workspace(name))
 
-        room = self._engine.images.components.layout.free_bytes()
-        wishes = FrontendOptions(request=wanted, filename=wanted.dockerfile_name)
-        return await SourceFetcher(client, folder, open_cached_dir, board, helpers, room).load(wishes)
+        free = self._engine.images.components.layout.free_bytes()
+        options = FrontendOptions(request=spec, filename=spec.dockerfile_name)
+        return await SourceFetcher(client, workspace, open_cached_dir, trace, helpers, free).load(options)
 
     async def prune(self, request: web.Request) -> web.Response:
         from worker.builder.pruning import CACHE_FILTERS
@@ -273,11 +277,11 @@ class _BuildEndpoints:
         filters = Filters.parse(request.query.get("filters"), (*CACHE_FILTERS, "label", "label!"))
         keep = max(http.query_int(request, name) or 0 for name in ("keep-storage", "reserved-space", "max-used-space"))
         free = http.query_int(request, "min-free-space") or 0
-        found = await self._engine.builder.cache.prune(
+        report = await self._engine.builder.cache.prune(
             filters, every=http.query_bool(request, "all"), keep=keep, free=free
         )
-        self._engine.events.publish("builder", "prune", "", {"reclaimed": str(found["SpaceReclaimed"])})
-        return http.json_response(found)
+        self._engine.events.publish("builder", "prune", "", {"reclaimed": str(report["SpaceReclaimed"])})
+        return http.json_response(report)
 
 
 def _wants_buildkit_trace(request: web.Request) -> bool:
@@ -297,7 +301,7 @@ def _parse_exports(request: web.Request) -> Sequence[Export]:
     from worker.builder.buildkit.exports import parse_exporters
     from worker.builder.buildkit.messages import Typed
 
-    return parse_exporters([Typed(type=one.type, attrs=one.attrs) for one in outputs if one.type])
+    return parse_exporters([Typed(type=output.type, attrs=output.attrs) for output in outputs if output.type])
 
 
 def _create_trace_state(request: web.Request) -> StatusBuffer | None:
@@ -311,16 +315,16 @@ def _create_trace_state(request: web.Request) -> StatusBuffer | None:
 def _create_formatter(
     request: web.Request,
     progress: ProgressReporter,
-    board: StatusBuffer | None,
-    leftovers: IntermediateContainers | None,
+    trace: StatusBuffer | None,
+    intermediates: IntermediateContainers | None,
     *,
     quiet: bool,
 ) -> ClassicFormatter | RawEventFormatter | TraceFormatter:
     """Return the formatter for the progress output that the client requested."""
     from worker.api.buildstream import ClassicFormatter, RawEventFormatter, TraceFormatter
 
-    if board is not None:
-        return TraceFormatter(board, progress, quiet=quiet)
+    if trace is not None:
+        return TraceFormatter(trace, progress, quiet=quiet)
 
     def emit(message: dict[str, Any]) -> None:
         if not quiet and (
@@ -328,7 +332,7 @@ def _create_formatter(
         ):
             progress.put(message)
 
-    return RawEventFormatter(emit) if leftovers is None else ClassicFormatter(emit, leftovers)
+    return RawEventFormatter(emit) if intermediates is None else ClassicFormatter(emit, intermediates)
 
 
 def _error_detail(error: ShoalError) -> dict[str, Any]:
@@ -396,10 +400,10 @@ def _parse_secrets(request: web.Request) -> dict[str, bytes]:
     """Decode the build secrets from the request header. Raises InvalidArgument."""
     try:
         text = request.headers.get(SECRETS_HEADER, "")
-        found = msgspec.json.decode(
+        encoded = msgspec.json.decode(
             base64.urlsafe_b64decode(text + "=" * (-len(text) % 4)) or b"{}", type=dict[str, str]
         )
-        return {id: base64.b64decode(value, validate=True) for id, value in found.items()}
+        return {id: base64.b64decode(value, validate=True) for id, value in encoded.items()}
     except (binascii.Error, ValueError):
         raise InvalidArgument(
             f"the header {SECRETS_HEADER} is no base64 of JSON: an id and base64 for each secret"

@@ -30,21 +30,21 @@ class BuildTracker:
     async def track(self, id: str) -> AsyncIterator[None]:
         """Register a build for the duration of the block. Raises Unavailable if it is canceled."""
         try:
-            async with asyncio.timeout(None) as limit:
-                self._running[id] = limit
+            async with asyncio.timeout(None) as timeout:
+                self._running[id] = timeout
                 yield
         except TimeoutError:
-            if not limit.expired():
+            if not timeout.expired():
                 raise
             raise Unavailable("the build was cancelled") from None
         finally:
-            if self._running.get(id) is limit:
+            if self._running.get(id) is timeout:
                 del self._running[id]
 
     def cancel(self, id: str) -> None:
         """Cancel a build if it is still running."""
-        if limit := self._running.get(id):
-            limit.reschedule(asyncio.get_running_loop().time())
+        if timeout := self._running.get(id):
+            timeout.reschedule(asyncio.get_running_loop().time())
 
     async def offer_context(self, id: str, request: web.Request) -> None:
         """Offer a request body as a build's context and wait until it has been read. Raises NotFound if no build claims it."""

@@ -35,40 +35,40 @@ class BuildKitEndpoints:
 
         return BuildKitFrontend(self._engine.builder, self._engine.builder.cache, platform.node())
 
-    async def send_files(self, client: BuildClient, board: StatusBuffer | None, export: Export, image: str) -> None:
+    async def send_files(self, client: BuildClient, trace: StatusBuffer | None, export: Export, image: str) -> None:
         """Send an image's files to the client over its session. Raises InvalidArgument if it has none."""
         from worker.builder.buildkit.outputs import send_files
         from worker.builder.buildkit.session import BuildSession
 
-        if board is None or not isinstance(client, BuildSession):
+        if trace is None or not isinstance(client, BuildSession):
             raise InvalidArgument("an output of files needs session=ID of a session that is open")
-        await send_files(client, board, self._engine.builder, export, image)
+        await send_files(client, trace, self._engine.builder, export, image)
 
     async def control(self, request: web.Request) -> web.StreamResponse:
         from worker.api.http2_bridge import Http2Bridge
 
         server, connection = request.protocol._manager, request.transport
-        wire = await _upgrade_to_http2(request)
+        hijacked = await _upgrade_to_http2(request)
         assert server is not None
         assert connection is not None
-        request[SKIP_AUDIT_KEY] = not await self.frontend.serve_control(wire, Http2Bridge(server, connection))
-        return wire
+        request[SKIP_AUDIT_KEY] = not await self.frontend.serve_control(hijacked, Http2Bridge(server, connection))
+        return hijacked
 
     async def session(self, request: web.Request) -> web.StreamResponse:
         id = request.headers.get(SESSION_HEADER, "")
         if not id:
             raise InvalidArgument(f"the header {SESSION_HEADER} is missing: it names the session")
-        wire = await _upgrade_to_http2(request)
-        await self.frontend.serve_session(id, wire, request.headers.get(SHARED_KEY_HEADER, ""))
-        return wire
+        hijacked = await _upgrade_to_http2(request)
+        await self.frontend.serve_session(id, hijacked, request.headers.get(SHARED_KEY_HEADER, ""))
+        return hijacked
 
 
 async def _upgrade_to_http2(request: web.Request) -> HijackedConnection:
     """Take over the connection for HTTP/2. Raises InvalidArgument if the client did not request the upgrade."""
-    asked = request.headers.get("Upgrade", "").lower()
-    if asked == UPGRADE_PRIOR_KNOWLEDGE:
+    upgrade = request.headers.get("Upgrade", "").lower()
+    if upgrade == UPGRADE_PRIOR_KNOWLEDGE:
         return take_over_connection(request)
-    if asked != "h2c":
+    if upgrade != "h2c":
         raise InvalidArgument(
             "this endpoint speaks HTTP/2 only: ask for it by 'Connection: Upgrade' and 'Upgrade: h2c'"
         )

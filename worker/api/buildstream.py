@@ -38,7 +38,7 @@ _RED, _RESET = "\x1b[91m", "\x1b[0m"
 
 
 class ClassicFormatter:
-    """Formats events as classic builder output. Messages go to `say` immediately, or are buffered until earlier steps finish."""
+    """Formats events as classic builder output. Messages go to `emit` immediately, or are buffered until earlier steps finish."""
 
     def __init__(self, say: Callable[[Message], None], leftovers: IntermediateContainers) -> None:
         self._emit = say
@@ -131,9 +131,9 @@ class ClassicFormatter:
         if not self._is_last_of_stage(step):
             self._advance(step)
         if isinstance(event, Failed):
-            for place in sorted(self._buffered):
-                if place <= self._step_numbers[step.id]:
-                    self._flush(place)
+            for number in sorted(self._buffered):
+                if number <= self._step_numbers[step.id]:
+                    self._flush(number)
 
     def _is_last_of_stage(self, step: BuildStep) -> bool:
         """Return whether the step is the last of an intermediate stage, whose image id is reported before the next stage."""
@@ -148,19 +148,19 @@ class ClassicFormatter:
             self._flush(self._current_step)
 
     def _emit_in_order(self, step: BuildStep, message: Message) -> None:
-        place = self._step_numbers[step.id]
-        if place <= self._current_step:
+        number = self._step_numbers[step.id]
+        if number <= self._current_step:
             self._emit(message)
         else:
-            self._buffered.setdefault(place, []).append(message)
+            self._buffered.setdefault(number, []).append(message)
 
-    def _flush(self, place: int) -> None:
-        for message in self._buffered.pop(place, ()):
+    def _flush(self, number: int) -> None:
+        for message in self._buffered.pop(number, ()):
             self._emit(message)
 
 
 class TraceFormatter:
-    """Formats events as BuildKit trace messages, using `board` to track the state of each step."""
+    """Formats events as BuildKit trace messages, using `trace` to track the state of each step."""
 
     def __init__(self, board: StatusBuffer, progress: ProgressReporter, *, quiet: bool) -> None:
         self._trace_state = board
@@ -196,8 +196,8 @@ class RawEventFormatter:
         _emit_result(self._emit, image, tags)
 
 
-def _emit_result(say: Callable[[Message], None], image: str, tags: Sequence[str]) -> None:
-    say({"aux": {"ID": image}})
-    say({"stream": f"Successfully built {image.removeprefix('sha256:')[:12]}\n"})
+def _emit_result(emit: Callable[[Message], None], image: str, tags: Sequence[str]) -> None:
+    emit({"aux": {"ID": image}})
+    emit({"stream": f"Successfully built {image.removeprefix('sha256:')[:12]}\n"})
     for name in tags:
-        say({"stream": f"Successfully tagged {parse_reference(name).with_default_tag().familiar}\n"})
+        emit({"stream": f"Successfully tagged {parse_reference(name).with_default_tag().familiar}\n"})

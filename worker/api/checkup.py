@@ -34,48 +34,48 @@ from worker.membership.manager_api import ManagerApi
 CLUSTER_CHECK_TIMEOUT = 70.0  # seconds; the managers time out a hung node after 60
 
 
-def routes(engine: Engine, manager: ManagerApi, health: NodeChecker) -> list[web.RouteDef]:
-    return [web.post(CHECKUP_PATH, partial(_run_checkup, engine, manager, health))]
+def routes(engine: Engine, manager: ManagerApi, checker: NodeChecker) -> list[web.RouteDef]:
+    return [web.post(CHECKUP_PATH, partial(_run_checkup, engine, manager, checker))]
 
 
-async def _run_checkup(engine: Engine, manager: ManagerApi, health: NodeChecker, request: web.Request) -> web.Response:
-    wish = await http.read_json(request, CheckupRequest)
+async def _run_checkup(engine: Engine, manager: ManagerApi, checker: NodeChecker, request: web.Request) -> web.Response:
+    body = await http.read_json(request, CheckupRequest)
     try:
-        if health.is_refused and manager.has_local_manager:
+        if checker.is_refused and manager.has_local_manager:
             raise Forbidden("its manager is not in the cluster")
         async with asyncio.timeout(CLUSTER_CHECK_TIMEOUT):
             data = await manager.call_any(
-                "POST", CLUSTER_CHECKUP_PATH, wish, RequestTimeout(CLUSTER_CHECK_TIMEOUT), wait=False
+                "POST", CLUSTER_CHECKUP_PATH, body, RequestTimeout(CLUSTER_CHECK_TIMEOUT), wait=False
             )
-        told = msgspec.json.decode(data, type=ClusterCheckup)
-        nodes, findings = told.nodes, told.findings
-        if told.silent.pop(health.node_id, None):
-            nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(engine, health, wish)]
-        findings = [*findings, *told.silent.values()]
+        result = msgspec.json.decode(data, type=ClusterCheckup)
+        nodes, findings = result.nodes, result.findings
+        if result.silent.pop(checker.node_id, None):
+            nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(engine, checker, body)]
+        findings = [*findings, *result.silent.values()]
     except TimeoutError:
-        late = Unavailable(f"it took longer than {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
+        timed_out = Unavailable(f"it took longer than {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
         nodes, findings = (
             [host.hostname()],
-            [*await _check_local_node(engine, health, wish), _unchecked_nodes_finding(late)],
+            [*await _check_local_node(engine, checker, body), _unchecked_nodes_finding(timed_out)],
         )
     except (Forbidden, NotFound, Unavailable) as error:
         nodes, findings = (
             [host.hostname()],
-            [*await _check_local_node(engine, health, wish), _unchecked_nodes_finding(error)],
+            [*await _check_local_node(engine, checker, body), _unchecked_nodes_finding(error)],
         )
     return http.json_response(Answer(nodes=sorted(nodes), findings=sort_findings(findings)))
 
 
-async def _check_local_node(engine: Engine, health: NodeChecker, wish: CheckupRequest) -> list[Finding]:
+async def _check_local_node(engine: Engine, checker: NodeChecker, request: CheckupRequest) -> list[Finding]:
     """Diagnose only this node, for when no manager can reach it or it is not allowed to repair the others."""
     report = await build_doctor_report(
-        engine.networks, NetworkRequest(id="", repair=wish.repair, whole=True), "", _no_wait, health.run_checks
+        engine.networks, NetworkRequest(id="", repair=request.repair, whole=True), "", _no_wait, checker.run_checks
     )
-    here = host.hostname()
+    hostname = host.hostname()
     findings = [*report.findings, *map(network_finding, report.differences)]
     if report.error:
         findings.append(Finding(level=UNKNOWN, topic="network", text=report.error))
-    return [replace(finding, node=here) for finding in findings]
+    return [replace(finding, node=hostname) for finding in findings]
 
 
 def _unchecked_nodes_finding(error: ShoalError) -> Finding:

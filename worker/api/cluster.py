@@ -47,9 +47,9 @@ async def forward_to_manager(
 
 
 async def _forward_once(
-    manager: ManagerApi, request: web.Request, path: str, body: bytes | None, more: Mapping[str, str]
+    manager: ManagerApi, request: web.Request, path: str, body: bytes | None, extra_headers: Mapping[str, str]
 ) -> web.StreamResponse:
-    headers = {**forwardable_headers(request.headers), **more}
+    headers = {**forwardable_headers(request.headers), **extra_headers}
     headers[FORWARDED_HEADER] = "{}.{}".format(*request_version(request))
     data = body or (await request.read() if request.body_exists else None)
     async with manager.request(request.method, path, params=request.query, data=data, headers=headers) as response:
@@ -71,23 +71,25 @@ def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
 
         manager.require_local_manager()
         async with http.while_connected(request):
-            wanted, cluster = (
+            deployment, credentials = (
                 await http.read_json(request, Deployment),
                 await manager.get(REGISTRY_CREDENTIALS_PATH, {}),
             )
-            wanted = await pin_deployment_images(engine, wanted, request.headers, cluster)
+            deployment = await pin_deployment_images(engine, deployment, request.headers, credentials)
         stack = request.match_info["name"]
-        wanted = replace(wanted, volumes=_stack_volume_names(engine, stack))
+        deployment = replace(deployment, volumes=_stack_volume_names(engine, stack))
         path = f"{_STACKS_PATH}/{quote(stack, safe='')}"
-        return await forward_to_manager(manager, request, path, msgspec.json.encode(wanted), _used_ports_header(engine))
+        return await forward_to_manager(
+            manager, request, path, msgspec.json.encode(deployment), _used_ports_header(engine)
+        )
 
-    every = web.route("*", f"/{{cluster_path:(?:{names})(?:/.*)?}}", forward_request)
-    return [web.post(f"{_STACKS_PATH}/{{name}}", deploy), every]
+    catch_all = web.route("*", f"/{{cluster_path:(?:{names})(?:/.*)?}}", forward_request)
+    return [web.post(f"{_STACKS_PATH}/{{name}}", deploy), catch_all]
 
 
 def _stack_volume_names(engine: Engine, stack: str) -> list[str]:
-    found = engine.volumes.list()
-    return [v.name for v in found if v.name.startswith(f"{stack}_") or (v.labels or {}).get(STACK_LABEL) == stack]
+    volumes = engine.volumes.list()
+    return [v.name for v in volumes if v.name.startswith(f"{stack}_") or (v.labels or {}).get(STACK_LABEL) == stack]
 
 
 def _used_ports_header(engine: Engine) -> dict[str, str]:
@@ -108,5 +110,5 @@ def _used_ports_header(engine: Engine) -> dict[str, str]:
 
 def _route_prefix(route: str) -> str:
     """Return a route's path prefix: "services" for GET /services/{id}, "shoal/v1/cluster" for GET /shoal/v1/cluster/audit."""
-    words = route.split("/")[1:]
-    return "/".join(words[:3] if words[0] == "shoal" else words[:1])
+    segments = route.split("/")[1:]
+    return "/".join(segments[:3] if segments[0] == "shoal" else segments[:1])

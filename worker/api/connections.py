@@ -25,12 +25,12 @@ class ConnectionLimitRunner(web.AppRunner):
         """Return the protocol factory for the listening sockets."""
         server = super().server
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        most = min(limits.current_limits().connections, files // 2)
-        return lambda: ProtocolSniffer(server()) if server and len(server.connections) < most else self._reject(most)
+        limit = min(limits.current_limits().connections, files // 2)
+        return lambda: ProtocolSniffer(server()) if server and len(server.connections) < limit else self._reject(limit)
 
-    def _reject(self, most: int) -> _RejectionProtocol:
+    def _reject(self, limit: int) -> _RejectionProtocol:
         self.app[ERROR_COUNTS][OVERLOADED_STATUS] += 1
-        return _RejectionProtocol(most)
+        return _RejectionProtocol(limit)
 
 
 class _RejectionProtocol(asyncio.Protocol):

@@ -20,13 +20,13 @@ LabelValues = tuple[str, ...]
 
 
 async def collect_container_metrics(engine: Engine) -> MetricsPage:
-    found: defaultdict[str, Counter[LabelValues]] = defaultdict(Counter)
+    totals: defaultdict[str, Counter[LabelValues]] = defaultdict(Counter)
     for container in engine.containers.list():
         if container.running:
-            await _add_container_usage(engine, container, found)
+            await _add_container_usage(engine, container, totals)
             await asyncio.sleep(0)  # yield to the loop: there may be thousands
-    made = MetricsPage("shoal_container_")
-    made.series("memory_bytes", "Memory that the container uses, caches included", LABELS, found["memory"])
+    page = MetricsPage("shoal_container_")
+    page.series("memory_bytes", "Memory that the container uses, caches included", LABELS, totals["memory"])
     for name, help in {
         "cpu_seconds": "Processor time of the container",
         "receive_bytes": "What came to the container over its networks",
@@ -35,27 +35,27 @@ async def collect_container_metrics(engine: Engine) -> MetricsPage:
         "write_bytes": "What the container wrote to disks",
         "restarts": "Restarts by the container's own restart policy",
     }.items():
-        made.counters(name, help, LABELS, found[name].items())
-    return made
+        page.counters(name, help, LABELS, totals[name].items())
+    return page
 
 
 async def _add_container_usage(
-    engine: Engine, container: Container, found: defaultdict[str, Counter[LabelValues]]
+    engine: Engine, container: Container, totals: defaultdict[str, Counter[LabelValues]]
 ) -> None:
     key = label_values(container)
     try:
-        used = await engine.runtime.stats(container.id)
+        stats = await engine.runtime.stats(container.id)
         networks = engine.networks.stats(container.id).values()
     except NotFound:  # it just exited
         return
-    found["memory"][key] += used["memory_stats"].get("usage", 0)
-    found["cpu_seconds"][key] += used["cpu_stats"]["cpu_usage"]["total_usage"] / 1e9
-    found["receive_bytes"][key] += sum(counters["rx_bytes"] for counters in networks)
-    found["transmit_bytes"][key] += sum(counters["tx_bytes"] for counters in networks)
-    read, written = block_io_bytes(used)
-    found["read_bytes"][key] += read
-    found["write_bytes"][key] += written
-    found["restarts"][key] += container.state.restart_count
+    totals["memory"][key] += stats["memory_stats"].get("usage", 0)
+    totals["cpu_seconds"][key] += stats["cpu_stats"]["cpu_usage"]["total_usage"] / 1e9
+    totals["receive_bytes"][key] += sum(counters["rx_bytes"] for counters in networks)
+    totals["transmit_bytes"][key] += sum(counters["tx_bytes"] for counters in networks)
+    read, written = block_io_bytes(stats)
+    totals["read_bytes"][key] += read
+    totals["write_bytes"][key] += written
+    totals["restarts"][key] += container.state.restart_count
 
 
 def label_values(container: Container) -> LabelValues:

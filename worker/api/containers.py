@@ -76,29 +76,29 @@ class _ContainerEndpoints:
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), listing.LIST_FILTERS)
         limit = query_int(request, "limit", 0) or 0
-        found = await self._containers.list_summaries(
+        summaries = await self._containers.list_summaries(
             filters, all=query_bool(request, "all"), limit=max(0, limit), size=query_bool(request, "size")
         )
-        return json_response(found)
+        return json_response(summaries)
 
     async def create(self, request: web.Request) -> web.Response:
         _check_platform(request.query.get("platform", ""))
-        wanted = await read_json(request, ContainerCreateRequest)
-        input_limits.check_container_input(wanted.env, wanted.labels, wanted.host_config.mounts)
-        host = upgrade_host_config(request, wanted.host_config)
-        check_version_support(request, host, wanted.networking_config)
-        host, lacking = apply_top_level_runtime(
-            host, wanted.runtime, available_runtimes(self._settings) if wanted.runtime else ()
+        body = await read_json(request, ContainerCreateRequest)
+        input_limits.check_container_input(body.env, body.labels, body.host_config.mounts)
+        host = upgrade_host_config(request, body.host_config)
+        check_version_support(request, host, body.networking_config)
+        host, runtime_warnings = apply_top_level_runtime(
+            host, body.runtime, available_runtimes(self._settings) if body.runtime else ()
         )
         container, warnings = await self._containers.create_with_warnings(
             request.query.get("name", ""),
-            _container_config(wanted),
+            _container_config(body),
             host,
-            wanted.networking_config,
+            body.networking_config,
             flat_read_only=is_read_only_non_recursive(request),
         )
         return json_response(
-            {"Id": container.id, "Warnings": [*lacking, *warnings, *unknown_field_warnings(request)]}, 201
+            {"Id": container.id, "Warnings": [*runtime_warnings, *warnings, *unknown_field_warnings(request)]}, 201
         )
 
     async def inspect(self, request: web.Request) -> web.Response:
@@ -128,8 +128,8 @@ class _ContainerEndpoints:
         return empty_response()
 
     async def update(self, request: web.Request) -> web.Response:
-        wanted = upgrade_update_request(request, await read_json(request, UpdateRequest))
-        warnings = await self._containers.update(_container_ref(request), wanted)
+        body = upgrade_update_request(request, await read_json(request, UpdateRequest))
+        warnings = await self._containers.update(_container_ref(request), body)
         return json_response({"Warnings": [*warnings, *unknown_field_warnings(request)]})
 
     async def rename(self, request: web.Request) -> web.Response:
@@ -177,17 +177,17 @@ class _ContainerEndpoints:
         return empty_response()
 
     async def prune(self, request: web.Request) -> web.Response:
-        gone, freed = await self._containers.prune(Filters.parse(request.query.get("filters"), PRUNE_FILTERS))
-        return json_response({"ContainersDeleted": gone or None, "SpaceReclaimed": freed})
+        deleted, freed = await self._containers.prune(Filters.parse(request.query.get("filters"), PRUNE_FILTERS))
+        return json_response({"ContainersDeleted": deleted or None, "SpaceReclaimed": freed})
 
 
 async def _wait_result(future: asyncio.Future[ContainerState], *, with_error: bool) -> AsyncGenerator[bytes, None]:
     try:
         state = await future
-        shape: dict[str, Any] = {"StatusCode": state.exit_code}
+        body: dict[str, Any] = {"StatusCode": state.exit_code}
         if state.error and with_error:
-            shape["Error"] = {"Message": state.error}
-        yield msgspec.json.encode(shape) + b"\n"
+            body["Error"] = {"Message": state.error}
+        yield msgspec.json.encode(body) + b"\n"
     finally:
         future.cancel()
 
@@ -202,8 +202,8 @@ def _container_or_link_ref(request: web.Request) -> str:
     return f"{_container_ref(request)}/{alias}" if alias else _container_ref(request)
 
 
-def _container_config(wanted: ContainerCreateRequest) -> ContainerConfig:
-    return ContainerConfig(**{name: getattr(wanted, name) for name in ContainerConfig.__struct_fields__})
+def _container_config(body: ContainerCreateRequest) -> ContainerConfig:
+    return ContainerConfig(**{name: getattr(body, name) for name in ContainerConfig.__struct_fields__})
 
 
 def _check_platform(text: str) -> None:

@@ -28,13 +28,13 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 async def get_session(_: web.Request) -> web.Response:
     user = caller.current()
-    told = {
+    profile = {
         "name": user.name,
         "role": user.role,
         "stacks": user.stacks,
         "allowed": route_policy.allowed_routes(user.role),
     }
-    return http.json_response({"user": told, "server": host.hostname(), "version": VERSION})
+    return http.json_response({"user": profile, "server": host.hostname(), "version": VERSION})
 
 
 async def _parse_project(engine: Engine, request: web.Request) -> web.Response:
@@ -42,5 +42,5 @@ async def _parse_project(engine: Engine, request: web.Request) -> web.Response:
 
     file = await http.read_json(request, ComposeTextRequest)
     async with http.while_connected(request):
-        found = await load_compose_text(engine, file.name, file.text)
-    return http.json_response({"deployment": replace(found, by=caller.current().name)})
+        deployment = await load_compose_text(engine, file.name, file.text)
+    return http.json_response({"deployment": replace(deployment, by=caller.current().name)})

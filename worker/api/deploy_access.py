@@ -49,38 +49,39 @@ class DeployAccessControl:
 
     async def _check_container(self, name: str, reference: str) -> None:
         """Raise NotFound for other users' containers before any other error can reveal them. Also raises Forbidden."""
-        kind, what = ("exec", "exec instance") if "/exec/" in name else ("container", "container")
-        nothing = NotFound(f"No such {what}: {reference}", (kind, reference))
+        kind, label = ("exec", "exec instance") if "/exec/" in name else ("container", "container")
+        not_found = NotFound(f"No such {label}: {reference}", (kind, reference))
         execs, containers = self._engine.execs, self._engine.containers
         try:
-            found = execs.get(reference).container if kind == "exec" else containers.get(reference)
+            container = execs.get(reference).container if kind == "exec" else containers.get(reference)
         except InvalidArgument:  # an ambiguous id prefix may match other users' containers
-            raise nothing from None
-        place = await self._query_manager(f"{LOCATE_PATH}/{found.labels.get(TASK_LABEL) or '-'}", None)
-        if place is None:
-            raise nothing
-        check_container_entry(name, msgspec.convert(place, ContainerLocation))
+            raise not_found from None
+        location = await self._query_manager(f"{LOCATE_PATH}/{container.labels.get(TASK_LABEL) or '-'}", None)
+        if location is None:
+            raise not_found
+        check_container_entry(name, msgspec.convert(location, ContainerLocation))
 
     async def _filter_list_response(self, response: web.StreamResponse) -> web.StreamResponse:
         if not isinstance(response, web.Response) or response.status != 200:
             return response
-        found = msgspec.json.decode(response.text or "")
+        body = msgspec.json.decode(response.text or "")
         services = await visible_service_ids(self._query_manager)
-        if isinstance(found, dict):
-            return json_response({**found, "Containers": _filter_by_service(services, found["Containers"])})
-        return json_response(_filter_by_service(services, found))
+        if isinstance(body, dict):
+            return json_response({**body, "Containers": _filter_by_service(services, body["Containers"])})
+        return json_response(_filter_by_service(services, body))
 
 
-async def visible_service_ids(ask: ManagerQuery) -> set[str]:
+async def visible_service_ids(query_manager: ManagerQuery) -> set[str]:
     """Return the ids of the services that the caller is allowed to see."""
-    return {service["ID"] for service in await ask("/services", [])}
+    return {service["ID"] for service in await query_manager("/services", [])}
 
 
-def check_container_entry(name: str, place: ContainerLocation) -> None:
+def check_container_entry(name: str, location: ContainerLocation) -> None:
     """Raise Forbidden if the route enters a container that has privileges the caller's own containers could not have."""
-    if has_route_flag(name, ENTERS) and place.closed:
+    if has_route_flag(name, ENTERS) and location.closed:
         raise Forbidden(
-            f"{place.task_name} {place.closed}, so only an admin may enter it", ("container", place.container_id)
+            f"{location.task_name} {location.closed}, so only an admin may enter it",
+            ("container", location.container_id),
         )
 
 

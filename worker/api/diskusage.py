@@ -26,27 +26,27 @@ async def _disk_usage(engine: Engine, request: web.Request) -> web.Response:
     Otherwise they are top-level fields in every API version, because docker-py requests the newest version but expects the old
     layout.
     """
-    asked = set(request.query.getall("type", [])) or set(_OBJECT_TYPES)
-    if unknown := asked - set(_OBJECT_TYPES):
+    types = set(request.query.getall("type", [])) or set(_OBJECT_TYPES)
+    if unknown := types - set(_OBJECT_TYPES):
         raise InvalidArgument(f"unknown object type: {', '.join(sorted(unknown))}")
-    found: dict[str, dict[str, Any]] = {}
-    if "image" in asked:
-        found["Image"] = await engine.images.disk_usage()
-    if "container" in asked:
-        found["Container"] = _container_usage(await engine.containers.disk_usage())
-    if "volume" in asked:
-        found["Volume"] = _volume_usage(await engine.volumes.disk_usage())
-    if "build-cache" in asked:
-        found["BuildCache"] = _build_cache_usage(engine.builder.cache.disk_usage())
+    by_kind: dict[str, dict[str, Any]] = {}
+    if "image" in types:
+        by_kind["Image"] = await engine.images.disk_usage()
+    if "container" in types:
+        by_kind["Container"] = _container_usage(await engine.containers.disk_usage())
+    if "volume" in types:
+        by_kind["Volume"] = _volume_usage(await engine.volumes.disk_usage())
+    if "build-cache" in types:
+        by_kind["BuildCache"] = _build_cache_usage(engine.builder.cache.disk_usage())
     if http.query_bool(request, "verbose"):
-        return http.json_response({f"{kind}Usage": usage for kind, usage in found.items()})
-    return http.json_response(_legacy_layout(found))
+        return http.json_response({f"{kind}Usage": usage for kind, usage in by_kind.items()})
+    return http.json_response(_legacy_layout(by_kind))
 
 
-def _legacy_layout(found: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
-    items = {kind: usage.pop("Items") for kind, usage in found.items()}
-    return {f"{kind}Usage": usage for kind, usage in found.items()} | {
-        "LayersSize": found["Image"]["TotalSize"] if "Image" in found else 0,
+def _legacy_layout(by_kind: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
+    items = {kind: usage.pop("Items") for kind, usage in by_kind.items()}
+    return {f"{kind}Usage": usage for kind, usage in by_kind.items()} | {
+        "LayersSize": by_kind["Image"]["TotalSize"] if "Image" in by_kind else 0,
         "Images": items.get("Image"),
         "Containers": items.get("Container"),
         "Volumes": items.get("Volume"),

@@ -24,27 +24,29 @@ def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
 
 
 async def _diagnose_cluster(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
-    wish = await http.read_json(request, DiagnosisRequest)
+    body = await http.read_json(request, DiagnosisRequest)
     try:
         return http.json_response(
             msgspec.json.decode(
-                await manager.call_any("POST", CLUSTER_DOCTOR_PATH, wish, RequestTimeout(CLUSTER_CHECK_TIMEOUT)),
+                await manager.call_any("POST", CLUSTER_DOCTOR_PATH, body, RequestTimeout(CLUSTER_CHECK_TIMEOUT)),
                 type=Diagnosis,
             )
         )
     except (Forbidden, Unavailable) as error:
-        return http.json_response(await _diagnose_local_node(engine, wish, error))
+        return http.json_response(await _diagnose_local_node(engine, body, error))
 
 
-async def _diagnose_local_node(engine: Engine, wish: DiagnosisRequest, error: ShoalError) -> Diagnosis:
+async def _diagnose_local_node(engine: Engine, request: DiagnosisRequest, error: ShoalError) -> Diagnosis:
     """Diagnose only this node, for when no manager responds or it is not allowed to repair the others."""
     reason = error.message if isinstance(error, Forbidden) else f"no manager answers: {error.message}"
-    names, differences = await engine.networks.diagnose(wish.networks, repair=wish.repair)
-    if wish.networks and not names:
-        raise NotFound(f"network {wish.networks[0]} is not known on this node, and the others were not asked: {reason}")
-    here = host.hostname()
+    names, differences = await engine.networks.diagnose(request.networks, repair=request.repair)
+    if request.networks and not names:
+        raise NotFound(
+            f"network {request.networks[0]} is not known on this node, and the others were not asked: {reason}"
+        )
+    hostname = host.hostname()
     return Diagnosis(
-        nodes=[here],
-        differences=[replace(found, node=here) for found in differences],
+        nodes=[hostname],
+        differences=[replace(difference, node=hostname) for difference in differences],
         unreachable=[UnreachableNode(node="all other nodes", reason=reason)],
     )

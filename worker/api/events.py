@@ -59,9 +59,9 @@ class EventEndpoints:
     async def _live_events(
         self, filters: Filters, since: int | None, until: int | None
     ) -> AsyncGenerator[EngineEvent, None]:
-        limit = None if until is None else (until - time.time_ns()) / 1e9
+        timeout = None if until is None else (until - time.time_ns()) / 1e9
         with suppress(TimeoutError):
-            async with asyncio.timeout(limit), aclosing(self._bus.subscribe(since_nano=since)) as events:
+            async with asyncio.timeout(timeout), aclosing(self._bus.subscribe(since_nano=since)) as events:
                 async for event in events:
                     if event_matches(event, filters):
                         yield event
@@ -69,20 +69,20 @@ class EventEndpoints:
 
 def _content_type(request: web.Request) -> str:
     """Return the JSON stream format from the Accept header, defaulting to application/json."""
-    asked = [part.partition(";")[0].strip().lower() for part in request.headers.get("Accept", "").split(",")]
-    return next((kind for kind in asked if kind in (*_JSON_LINES_TYPES, _JSON_SEQ_TYPE)), "application/json")
+    accepted = [part.partition(";")[0].strip().lower() for part in request.headers.get("Accept", "").split(",")]
+    return next((kind for kind in accepted if kind in (*_JSON_LINES_TYPES, _JSON_SEQ_TYPE)), "application/json")
 
 
 async def _encode_events(
     request: web.Request, events: AsyncGenerator[EngineEvent, None], kind: str
 ) -> AsyncGenerator[bytes, None]:
-    begin = b"\x1e" if kind == _JSON_SEQ_TYPE else b""
+    prefix = b"\x1e" if kind == _JSON_SEQ_TYPE else b""
     async with aclosing(events):
         async for event in events:
             if request_version(request) < (1, 46) and (event.type, event.action) == ("image", "create"):
                 continue
             yield (
-                begin + msgspec.json.encode(adapt_response("GET /events", request, _with_legacy_fields(event))) + b"\n"
+                prefix + msgspec.json.encode(adapt_response("GET /events", request, _with_legacy_fields(event))) + b"\n"
             )
 
 
@@ -118,16 +118,16 @@ def _matches_object(event: EngineEvent, kind: str, filters: Filters) -> bool:
 
 def _matches_image(event: EngineEvent, filters: Filters) -> bool:
     attributes = event.actor.attributes
-    known = (event.actor.id, attributes.get("name"), attributes.get("image"))
-    return "image" not in filters or any(text in known for text in filters.values("image"))
+    names = (event.actor.id, attributes.get("name"), attributes.get("image"))
+    return "image" not in filters or any(text in names for text in filters.values("image"))
 
 
 async def relay_cluster_events(bus: EventBus, manager: ManagerApi) -> None:
     """Republish the cluster's events (services, nodes, secrets, …) on the engine's bus until canceled."""
     while True:
-        wanted = manager.has_local_manager
+        has_manager = manager.has_local_manager
         with suppress(aiohttp.ClientError, OSError):
             async for line in manager.stream_lines("/shoal/v1/events"):
                 event = msgspec.json.decode(line, type=EngineEvent)
                 bus.publish(event.type, event.action, event.actor.id, event.actor.attributes, scope="swarm")
-        await asyncio.sleep(_RECONNECT_DELAY if wanted else _MANAGER_POLL_INTERVAL)
+        await asyncio.sleep(_RECONNECT_DELAY if has_manager else _MANAGER_POLL_INTERVAL)

@@ -50,61 +50,61 @@ class _ExecEndpoints:
     execs: ExecManager
 
     async def create(self, request: web.Request) -> web.StreamResponse:
-        wish = await read_json(request, ExecRequest)
+        body = await read_json(request, ExecRequest)
         container = self.engine.containers.get(request.match_info["id"])
-        parse_detach_keys(wish.detach_keys or DEFAULT_DETACH_KEYS)
-        return json_response({"Id": self.execs.create(container, wish).id}, 201)
+        parse_detach_keys(body.detach_keys or DEFAULT_DETACH_KEYS)
+        return json_response({"Id": self.execs.create(container, body).id}, 201)
 
     async def start(self, request: web.Request) -> web.StreamResponse:
         """Start an exec. This request's `Tty` selects raw or multiplexed output, regardless of how the exec was created."""
         options = await read_json(request, _ExecStartRequest)
-        found = self.execs.get_startable(request.match_info["id"])
+        instance = self.execs.get_startable(request.match_info["id"])
         if options.detach:
-            self.execs.claim(found)
-            (await self.execs.start(found, options.console_size)).close()
+            self.execs.claim(instance)
+            (await self.execs.start(instance, options.console_size)).close()
             return empty_response(200)
         connection = socket_fd(request)
         client = await hijack(request, stream_content_type(request, multiplexed=not options.tty))
         with contextlib.suppress(ConnectionError):
-            await self._serve(client, found, options, _attach_options(found.wish, options), connection)
+            await self._serve(client, instance, options, _attach_options(instance.wish, options), connection)
         return client
 
     async def start_websocket(self, request: web.Request) -> web.StreamResponse:
         """Start an exec over a WebSocket, for browsers. Messages carry the raw terminal bytes."""
-        found = self.execs.get_startable(request.match_info["id"])
-        client = WebSocketClient(takes_input=found.wish.attach_stdin)
+        instance = self.execs.get_startable(request.match_info["id"])
+        client = WebSocketClient(takes_input=instance.wish.attach_stdin)
         await client.socket.prepare(request)
         try:
             with contextlib.suppress(ConnectionError):
                 # Always read, to detect a disconnect. No detach keys are needed: the user closes the page.
-                wishes = AttachOptions(False, stdin=True, outputs=_output_streams(found.wish))
-                await self._serve(client, found, _ExecStartRequest(tty=True), wishes)
+                attach = AttachOptions(False, stdin=True, outputs=_output_streams(instance.wish))
+                await self._serve(client, instance, _ExecStartRequest(tty=True), attach)
         finally:
-            self.execs.hang_up(found)
+            self.execs.hang_up(instance)
         await client.socket.close()
         return client.socket
 
     async def _serve(
         self,
         client: AttachClient,
-        found: ExecInstance,
+        instance: ExecInstance,
         options: _ExecStartRequest,
-        wishes: AttachOptions,
+        attach: AttachOptions,
         connection: int | None = None,
     ) -> None:
         try:
-            self.execs.claim(found)
-            streams = await self.execs.start(found, options.console_size)
+            self.execs.claim(instance)
+            streams = await self.execs.start(instance, options.console_size)
         except ShoalError as error:  # headers are already sent, so use the stream, as Docker does
             text = f"{error.message}\r\n".encode()
             await (client.send(text) if options.tty else client.send_frame(2, text))
             return
-        attachment = Attachment(client, streams, wishes, self.engine.settings.root)
-        ending = await attachment.run(connection)
-        if ending is AttachOutcome.DETACHED:
-            self.execs.publish_detach(found)
-        elif ending is AttachOutcome.ENDED:
-            await found.over.wait()  # clients query the exit code right after the connection closes
+        attachment = Attachment(client, streams, attach, self.engine.settings.root)
+        outcome = await attachment.run(connection)
+        if outcome is AttachOutcome.DETACHED:
+            self.execs.publish_detach(instance)
+        elif outcome is AttachOutcome.ENDED:
+            await instance.over.wait()  # clients query the exit code right after the connection closes
 
     async def resize(self, request: web.Request) -> web.StreamResponse:
         height, width = parse_console_size(request)
@@ -112,30 +112,30 @@ class _ExecEndpoints:
         return empty_response(200)
 
     async def inspect(self, request: web.Request) -> web.StreamResponse:
-        found = self.execs.get(request.match_info["id"])
-        self._check_container(found)
-        return json_response(found.inspect())
+        instance = self.execs.get(request.match_info["id"])
+        self._check_container(instance)
+        return json_response(instance.inspect())
 
-    def _check_container(self, found: ExecInstance) -> None:
+    def _check_container(self, instance: ExecInstance) -> None:
         """Raise NotFound if the exec's container has been removed."""
         try:
-            self.engine.containers.get(found.container.id)
+            self.engine.containers.get(instance.container.id)
         except NotFound:
-            raise NotFound(f"No such exec instance: {found.id}", ("exec", found.id)) from None
+            raise NotFound(f"No such exec instance: {instance.id}", ("exec", instance.id)) from None
 
 
-def _attach_options(wish: ExecRequest, options: _ExecStartRequest) -> AttachOptions:
+def _attach_options(spec: ExecRequest, options: _ExecStartRequest) -> AttachOptions:
     return AttachOptions(
         multiplexed=not options.tty,
-        stdin=wish.attach_stdin,
-        outputs=_output_streams(wish),
-        half_close=not wish.tty,
-        keys=parse_detach_keys(wish.detach_keys or DEFAULT_DETACH_KEYS) if wish.tty else b"",
+        stdin=spec.attach_stdin,
+        outputs=_output_streams(spec),
+        half_close=not spec.tty,
+        keys=parse_detach_keys(spec.detach_keys or DEFAULT_DETACH_KEYS) if spec.tty else b"",
     )
 
 
-def _output_streams(wish: ExecRequest) -> set[int]:
+def _output_streams(spec: ExecRequest) -> set[int]:
     """Return the streams to send to the client. A terminal merges both into stdout."""
-    if wish.tty:
+    if spec.tty:
         return {1}
-    return {stream for stream, wanted in ((1, wish.attach_stdout), (2, wish.attach_stderr)) if wanted}
+    return {stream for stream, attached in ((1, spec.attach_stdout), (2, spec.attach_stderr)) if attached}

@@ -18,6 +18,6 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 async def _load_project(engine: Engine, request: web.Request) -> web.Response:
     from worker.api.projects.repository import fetch_deployment
 
-    wanted = await http.read_json(request, FetchProjectRequest)
+    body = await http.read_json(request, FetchProjectRequest)
     async with http.while_connected(request):
-        return http.json_response(await fetch_deployment(engine, wanted))
+        return http.json_response(await fetch_deployment(engine, body))

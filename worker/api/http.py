@@ -132,18 +132,18 @@ def take_over_connection(request: web.Request) -> HijackedConnection:
         raise ConnectionResetError("the client is gone")
     assert isinstance(transport, asyncio.Transport)
     # Bytes received after the request, which aiohttp has no public API for. worker/api/protocol_sniffer.py also puts data here.
-    early = protocol._message_tail
+    buffered = protocol._message_tail
     protocol._message_tail = b""
     protocol.close()
     reader = asyncio.StreamReader(limit=1 << 20)
-    taken = _HijackedProtocol(reader, protocol)
+    hijacked = _HijackedProtocol(reader, protocol)
     _allow_tls_half_close(transport)
-    transport.set_protocol(taken)
-    taken.connection_made(transport)
+    transport.set_protocol(hijacked)
+    hijacked.connection_made(transport)
     transport.resume_reading()
-    if early:
-        reader.feed_data(early)
-    writer = asyncio.StreamWriter(transport, taken, reader, asyncio.get_running_loop())
+    if buffered:
+        reader.feed_data(buffered)
+    writer = asyncio.StreamWriter(transport, hijacked, reader, asyncio.get_running_loop())
     return HijackedConnection(reader, writer)
 
 

@@ -30,22 +30,22 @@ class Http2Bridge:
         transport.connect()
         try:
             async with asyncio.TaskGroup() as group:
-                asking = group.create_task(_relay_request(stream, transport))
+                request_task = group.create_task(_relay_request(stream, transport))
                 await _relay_response(stream, transport)
-                asking.cancel()
+                request_task.cancel()
         finally:
             transport.disconnect()
 
 
 async def _relay_request(stream: Http2Stream, transport: _StreamTransport) -> None:
     """Feed the request to the server as it arrives."""
-    in_pieces = not stream.peer_ended and "content-length" not in stream.headers
-    transport.feed(_encode_request_head(stream.headers, in_pieces=in_pieces))
+    chunked = not stream.peer_ended and "content-length" not in stream.headers
+    transport.feed(_encode_request_head(stream.headers, in_pieces=chunked))
     with suppress(StreamLost):  # the response side fails too
         while data := await stream.read():
             await transport.wait_until_reading()
-            transport.feed(b"%x\r\n%b\r\n" % (len(data), data) if in_pieces else data)
-        if in_pieces:
+            transport.feed(b"%x\r\n%b\r\n" % (len(data), data) if chunked else data)
+        if chunked:
             transport.feed(b"0\r\n\r\n")
 
 
@@ -63,14 +63,14 @@ async def _relay_response(stream: Http2Stream, transport: _StreamTransport) -> N
     """Relay the response until the server closes the connection. If it aborts, the stream is not ended cleanly either."""
     data = b""
     while _END_OF_HEADERS not in data:
-        if not (more := await transport.read_output()):
+        if not (chunk := await transport.read_output()):
             return
-        data += more
+        data += chunk
     head, _, data = data.partition(_END_OF_HEADERS)
-    begin, *lines = head.decode("utf-8", "surrogateescape").split("\r\n")
+    status_line, *lines = head.decode("utf-8", "surrogateescape").split("\r\n")
     pairs = [(name.lower(), value.strip()) for name, _, value in (line.partition(":") for line in lines)]
     await stream.send_headers(
-        [(":status", begin.split()[1]), *(one for one in pairs if one[0] not in _HOP_BY_HOP_HEADERS)]
+        [(":status", status_line.split()[1]), *(pair for pair in pairs if pair[0] not in _HOP_BY_HOP_HEADERS)]
     )
     while data or (data := await transport.read_output()):
         await stream.send(data)

@@ -54,26 +54,26 @@ class _ImageEndpoints:
 
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), LIST_FILTERS)
-        whole = http.query_bool(request, "manifests")
-        if http.query_bool(request, "identity") and not whole:
+        with_manifests = http.query_bool(request, "manifests")
+        if http.query_bool(request, "identity") and not with_manifests:
             raise InvalidArgument("conflicting options: identity requires manifests=1")
         shared = http.query_bool(request, "shared-size")
         rows = self._images.views.list_images(
-            filters, every=http.query_bool(request, "all"), shared=shared, whole=whole
+            filters, every=http.query_bool(request, "all"), shared=shared, whole=with_manifests
         )
         return http.json_response(rows)
 
     async def inspect(self, request: web.Request) -> web.Response:
-        stored, whole = self._find_image(request), http.query_bool(request, "manifests")
-        if whole and request.query.get("platform"):
+        stored, with_manifests = self._find_image(request), http.query_bool(request, "manifests")
+        if with_manifests and request.query.get("platform"):
             raise InvalidArgument("conflicting options: manifests and platform options cannot both be set")
         views = self._images.views
-        return http.json_response(views.inspect(stored) | (views.manifest_fields(stored) if whole else {}))
+        return http.json_response(views.inspect(stored) | (views.manifest_fields(stored) if with_manifests else {}))
 
-    def _find_image(self, request: web.Request, platforms_in: str = "platform") -> StoredImage:
+    def _find_image(self, request: web.Request, param: str = "platform") -> StoredImage:
         """Return the requested image. Raises NotFound if it is missing or does not match the requested platform."""
         stored = self._images.find(request.match_info["name"])
-        check_platform(request.match_info["name"], stored, requested_platforms(request, platforms_in))
+        check_platform(request.match_info["name"], stored, requested_platforms(request, param))
         return stored
 
     async def attestations(self, request: web.Request) -> web.Response:
@@ -105,14 +105,14 @@ class _ImageEndpoints:
     async def prune(self, request: web.Request) -> web.Response:
         """Remove dangling images, or with dangling=false, all images that no container uses."""
         filters = Filters.parse(request.query.get("filters"), PRUNE_FILTERS)
-        every = filters.flag("dangling", True) is False
-        wanted = Filters({name: filters.values(name) for name in ("label", "label!", "until")})
-        chosen = [
+        prune_all = filters.flag("dangling", True) is False
+        selector = Filters({name: filters.values(name) for name in ("label", "label!", "until")})
+        candidates = [
             stored
-            for stored in self._images.views.select(wanted)
-            if every or not self._images.components.catalog.references(stored.id)
+            for stored in self._images.views.select(selector)
+            if prune_all or not self._images.components.catalog.references(stored.id)
         ]
-        outcome = await self._images.removal.prune(iter(chosen), set(self._references_in_use()))
+        outcome = await self._images.removal.prune(iter(candidates), set(self._references_in_use()))
         self._engine.events.publish("image", "prune", "", {"reclaimed": str(outcome.space)})
         return http.json_response({"ImagesDeleted": outcome.items or None, "SpaceReclaimed": outcome.space})
 
@@ -135,23 +135,24 @@ class _TransferEndpoints:
 
         As in Docker, the response is sent only after loading, because some clients read just the headers and then use the images.
         """
-        asked = requested_platforms(request)
+        platforms = requested_platforms(request)
         lines = self._load(
             stream_request_body(request),
-            lambda image: not asked or matches_any_platform(image, asked),
+            lambda image: not platforms or matches_any_platform(image, platforms),
             http.query_bool(request, "quiet"),
         )
         async with aclosing(lines):
-            told = [text async for text in with_error_line(b"", lines)]
-        answer = web.StreamResponse(headers={"Content-Type": "application/json"})  # docker-py requires chunked encoding
-        await answer.prepare(request)
-        await answer.write_eof(b"".join(told))
-        return answer
+            messages = [text async for text in with_error_line(b"", lines)]
+        # docker-py requires chunked encoding
+        response = web.StreamResponse(headers={"Content-Type": "application/json"})
+        await response.prepare(request)
+        await response.write_eof(b"".join(messages))
+        return response
 
     async def _load(
-        self, body: AsyncIterator[bytes], wanted: Callable[[ImageConfig], bool], quiet: bool
+        self, body: AsyncIterator[bytes], accept: Callable[[ImageConfig], bool], quiet: bool
     ) -> AsyncGenerator[bytes, None]:
-        async with aclosing(self._images.load(body, wanted)) as steps:
+        async with aclosing(self._images.load(body, accept)) as steps:
             async for step in steps:
                 if isinstance(step, LoadedImage):
                     for text in [f": {name.familiar}" for name in step.names] or [f" ID: {step.id}"]:
@@ -184,11 +185,11 @@ class _TransferEndpoints:
         return await self._save(request, names)
 
     async def _save(self, request: web.Request, names: Sequence[str]) -> web.StreamResponse:
-        selection, asked = SaveSelection(), requested_platforms(request)
+        selection, platforms = SaveSelection(), requested_platforms(request)
         for name in names:
             self._select(selection, name)
         for stored in selection.images.values():
-            check_platform(", ".join(names), stored, asked)
+            check_platform(", ".join(names), stored, platforms)
         for image in selection.images:
             self._images.publish_event("save", image, image)
         async with aclosing(save_images(self._images.components, selection)) as chunks:
@@ -221,8 +222,8 @@ def _parse_new_reference(repository: str, tag: str) -> Reference | None:
 def _import_platform(request: web.Request) -> tuple[str, str, str] | None:
     if not (text := request.query.get("platform")):
         return None
-    found = parse_platform(text)
-    return found.os, found.architecture, found.variant
+    platform = parse_platform(text)
+    return platform.os, platform.architecture, platform.variant
 
 
 async def _download(url: str) -> AsyncIterator[bytes]:

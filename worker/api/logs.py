@@ -49,12 +49,12 @@ class _LogFormat:
 def routes(engine: Engine) -> list[web.RouteDef]:
     async def logs(request: web.Request) -> web.StreamResponse:
         container = engine.containers.get(request.match_info["id"])
-        shape = _parse_format(request, container)
-        wanted = _parse_tail(request), _parse_time(request, "since"), _parse_time(request, "until")
+        log_format = _parse_format(request, container)
+        bounds = _parse_tail(request), _parse_time(request, "since"), _parse_time(request, "until")
         if not is_log_readable(container.host.log_config):
             raise LogsNotReadable("configured logging driver does not support reading")
-        chunks = _stream_logs(engine, container, shape, query_bool(request, "follow"), *wanted)
-        return await stream_response(request, chunks, stream_content_type(request, multiplexed=shape.multiplexed))
+        chunks = _stream_logs(engine, container, log_format, query_bool(request, "follow"), *bounds)
+        return await stream_response(request, chunks, stream_content_type(request, multiplexed=log_format.multiplexed))
 
     return [web.get("/containers/{id}/logs", logs)]
 
@@ -62,7 +62,7 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 async def _stream_logs(
     engine: Engine,
     container: Container,
-    shape: _LogFormat,
+    log_format: _LogFormat,
     follow: bool,
     tail: int,
     since: int | None,
@@ -70,7 +70,7 @@ async def _stream_logs(
 ) -> AsyncGenerator[bytes, None]:
     log = engine.runtime.log(container.id, container.log_path)
     async for batch in log.read_batches(follow=follow, tail=tail, since=since, until=until):
-        if data := shape.encode(batch):
+        if data := log_format.encode(batch):
             yield data
 
 
@@ -104,6 +104,6 @@ def format_log_timestamp(nanos: int) -> bytes:
 
 def _format_details(container: Container) -> bytes:
     """Format the attributes that the log options select, plus the tag, as "a=1,b=2 "."""
-    found = log_attributes(container) | ({"tag": text} if (text := log_tag(container)) else {})
-    pairs = (f"{quote_plus(name)}={quote_plus(value)}" for name, value in sorted(found.items()))
+    attributes = log_attributes(container) | ({"tag": text} if (text := log_tag(container)) else {})
+    pairs = (f"{quote_plus(name)}={quote_plus(value)}" for name, value in sorted(attributes.items()))
     return ",".join(pairs).encode() + b" "

@@ -64,15 +64,15 @@ class MetricsEndpoint:
             "requests_refused", "API requests that were answered by an error, by HTTP status", ("status",), refused
         )
         page.add_process_metrics()
-        text = b""
+        manager_metrics = b""
         if self._membership.runs_manager:
-            text = await self._fetch_manager_metrics()
-            page.gauge("manager_up", "1 where this node's manager answers", bool(text))
-        containers, addresses = (
+            manager_metrics = await self._fetch_manager_metrics()
+            page.gauge("manager_up", "1 where this node's manager answers", bool(manager_metrics))
+        containers, web_page = (
             await container_metrics.collect_container_metrics(self._engine),
             await web_metrics.collect_web_metrics(self._engine),
         )
-        body = page.render() + containers.render() + addresses.render() + self._extra_metrics() + text
+        body = page.render() + containers.render() + web_page.render() + self._extra_metrics() + manager_metrics
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE})
 
     async def _fetch_manager_metrics(self) -> bytes:
@@ -83,12 +83,12 @@ class MetricsEndpoint:
             return b""
 
     def _add_session_metrics(self, page: MetricsPage) -> None:
-        measures = self._session_metrics
-        page.gauge("session_up", "1 while this worker has a session with a manager", measures.connected)
-        page.counters("sessions", "Sessions that began", (), [((), measures.sessions)])
+        metrics = self._session_metrics
+        page.gauge("session_up", "1 while this worker has a session with a manager", metrics.connected)
+        page.counters("sessions", "Sessions that began", (), [((), metrics.sessions)])
         labels = ("kind", "outcome")
-        page.counters("actions", "What was done for tasks", labels, measures.actions.items())
-        page.histograms("action_seconds", "How long that took", "kind", measures.spent)
+        page.counters("actions", "What was done for tasks", labels, metrics.actions.items())
+        page.histograms("action_seconds", "How long that took", "kind", metrics.spent)
 
     def _add_engine_metrics(self, page: MetricsPage) -> None:
         states = Counter(container.state.status for container in self._engine.containers.list())
@@ -105,18 +105,18 @@ class MetricsEndpoint:
 
     def _add_certificate_metrics(self, page: MetricsPage) -> None:
         """Add the validity periods of this node's own certificates."""
-        found = collect_node_certificates(self._membership.identity, self._server_certificate)
-        begin = {name: one.not_before for name, one in found.items()}
-        end = {name: one.not_after for name, one in found.items()}
-        page.gauges("certificate_not_before_seconds", "When the certificate begins, Unix time", "certificate", begin)
-        page.gauges("certificate_not_after_seconds", "When the certificate ends, Unix time", "certificate", end)
+        certs = collect_node_certificates(self._membership.identity, self._server_certificate)
+        starts = {name: cert.not_before for name, cert in certs.items()}
+        expiries = {name: cert.not_after for name, cert in certs.items()}
+        page.gauges("certificate_not_before_seconds", "When the certificate begins, Unix time", "certificate", starts)
+        page.gauges("certificate_not_after_seconds", "When the certificate ends, Unix time", "certificate", expiries)
 
 
 def routes(
     engine: Engine,
     manager: ManagerApi,
     membership: Membership,
-    measures: SessionMetrics,
-    more: ExtraMetrics = _no_extra_metrics,
+    session_metrics: SessionMetrics,
+    extra_metrics: ExtraMetrics = _no_extra_metrics,
 ) -> list[web.RouteDef]:
-    return MetricsEndpoint(engine, manager, membership, measures, more).routes()
+    return MetricsEndpoint(engine, manager, membership, session_metrics, extra_metrics).routes()

@@ -14,8 +14,6 @@ from worker.network.base import LocalNodeInfo
 
 
 class AttachmentClient:
-    """Requests and releases cluster network attachments for this node's containers."""
-
     def __init__(self, manager: ManagerApi, membership: Membership) -> None:
         self._manager = manager
         self._membership = membership
@@ -27,17 +25,17 @@ class AttachmentClient:
         self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]
     ) -> AttachResponse:
         """Request an attachment, waiting briefly for a manager that is starting."""
-        wish = AttachRequest(
+        request = AttachRequest(
             node_id=self._membership.node_id,
             container_id=container_id,
             network=network,
             addresses=[*addresses],
             names=[*names],
         )
-        answer = await self._manager.call_any("POST", attachment_api.ATTACHMENTS_PATH, wish)
-        return msgspec.json.decode(answer, type=AttachResponse)
+        response = await self._manager.call_any("POST", attachment_api.ATTACHMENTS_PATH, request)
+        return msgspec.json.decode(response, type=AttachResponse)
 
     async def detach(self, container_id: str, network_id: str) -> None:
         """Release an attachment without waiting for a manager. If this fails, it is released in the next session."""
-        gone = DetachRequest(node_id=self._membership.node_id, container_id=container_id, network_id=network_id)
-        await self._manager.call_any("DELETE", attachment_api.ATTACHMENTS_PATH, gone, wait=False)
+        request = DetachRequest(node_id=self._membership.node_id, container_id=container_id, network_id=network_id)
+        await self._manager.call_any("DELETE", attachment_api.ATTACHMENTS_PATH, request, wait=False)

@@ -68,17 +68,17 @@ def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
 async def _list(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
     text = request.query.get("filters", "")
     filters = Filters.parse(text, NETWORK_FILTERS)
-    own = () if _is_confined() else engine.networks.list()
-    found = [network for network in own if network.scope == "local" and matches_network_filters(network, filters)]
+    local = () if _is_confined() else engine.networks.list()
+    networks = [network for network in local if network.scope == "local" and matches_network_filters(network, filters)]
     cluster = await manager.get("/networks", None, **({"filters": text} if text else {}))
     if cluster is None and not _is_confined():  # no manager: like a Docker worker, list those with local containers
-        found += [
+        networks += [
             network
             for network in engine.networks.list()
             if _is_used_cluster_network(network) and matches_network_filters(network, filters)
         ]
     return json_response(
-        [*(msgspec.structs.replace(network, containers={}, status=UNSET) for network in found), *(cluster or ())]
+        [*(msgspec.structs.replace(network, containers={}, status=UNSET) for network in networks), *(cluster or ())]
     )
 
 
@@ -93,8 +93,8 @@ async def _inspect(engine: Engine, manager: ManagerApi, request: web.Request) ->
     cluster: dict[str, Any] | None = await manager.get(path, None, verbose=request.query.get("verbose", ""))
     if cluster is None:
         return json_response(_inspect_used_cluster_network(engine, reference))
-    found = _with_containers(engine, cluster)
-    return json_response(await _filter_visible_containers(engine, manager, found) if _is_confined() else found)
+    network = _with_containers(engine, cluster)
+    return json_response(await _filter_visible_containers(engine, manager, network) if _is_confined() else network)
 
 
 def _is_confined() -> bool:
@@ -116,10 +116,10 @@ def _is_used_cluster_network(network: NetworkInspect) -> bool:
 
 def _inspect_used_cluster_network(engine: Engine, reference: str) -> NetworkInspect:
     """Inspect a cluster network without a manager. Raises NotFound if no local container is attached to it."""
-    found = engine.networks.inspect(reference)
-    if _is_confined() or not _is_used_cluster_network(found):
+    network = engine.networks.inspect(reference)
+    if _is_confined() or not _is_used_cluster_network(network):
         raise _not_found(reference)
-    return found
+    return network
 
 
 def _not_found(reference: str) -> NotFound:
@@ -129,36 +129,38 @@ def _not_found(reference: str) -> NotFound:
 def _find_local(engine: Engine, reference: str) -> NetworkInspect | None:
     """Return the node-local network with this name or id, or None if it is missing or a cluster network."""
     try:
-        found = engine.networks.inspect(reference)
+        network = engine.networks.inspect(reference)
     except NotFound:
         return None
-    return found if found.scope == "local" else None
+    return network if network.scope == "local" else None
 
 
 def _with_containers(engine: Engine, cluster: dict[str, Any]) -> dict[str, Any]:
     """Add the locally attached containers to a cluster network."""
-    known = next((network for network in engine.networks.list() if network.id == cluster["Id"]), None)
-    return {**cluster, "Containers": known.containers} if known is not None else cluster
+    local = next((network for network in engine.networks.list() if network.id == cluster["Id"]), None)
+    return {**cluster, "Containers": local.containers} if local is not None else cluster
 
 
 async def _filter_visible_containers(engine: Engine, manager: ManagerApi, network: dict[str, Any]) -> dict[str, Any]:
     """Hide other users' containers on a network that stacks share."""
     services = await visible_service_ids(manager.get)
-    own = {container.id for container in engine.containers.list() if container.labels.get(SERVICE_LABEL) in services}
-    there = network.get("Containers") or {}
-    return {**network, "Containers": {id: found for id, found in there.items() if id in own}}
+    visible = {
+        container.id for container in engine.containers.list() if container.labels.get(SERVICE_LABEL) in services
+    }
+    attached = network.get("Containers") or {}
+    return {**network, "Containers": {id: endpoint for id, endpoint in attached.items() if id in visible}}
 
 
 async def _create(engine: Engine, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
-    wish = await read_json(request, NetworkSpec)
-    if wish.driver == "overlay" or wish.scope == "swarm":
+    spec = await read_json(request, NetworkSpec)
+    if spec.driver == "overlay" or spec.scope == "swarm":
         return await forward_to_manager(manager, request, "/networks/create")
-    _check_local_network_allowed(wish.name)
-    wish = msgspec.structs.replace(wish, driver=wish.driver or "bridge")  # Go clients send an empty driver
-    if not wish.enable_ipv6 and request_version(request) < (1, 46):  # older Docker clients could not omit it
-        wish = msgspec.structs.replace(wish, enable_ipv6=None)
-    created = await engine.networks.create(wish)
-    return json_response({"Id": created, "Warning": "; ".join(unknown_field_warnings(request))}, 201)
+    _check_local_network_allowed(spec.name)
+    spec = msgspec.structs.replace(spec, driver=spec.driver or "bridge")  # Go clients send an empty driver
+    if not spec.enable_ipv6 and request_version(request) < (1, 46):  # older Docker clients could not omit it
+        spec = msgspec.structs.replace(spec, enable_ipv6=None)
+    network_id = await engine.networks.create(spec)
+    return json_response({"Id": network_id, "Warning": "; ".join(unknown_field_warnings(request))}, 201)
 
 
 async def _remove(engine: Engine, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
@@ -170,9 +172,9 @@ async def _remove(engine: Engine, manager: ManagerApi, request: web.Request) -> 
 
 
 async def _connect(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
-    wish = await read_json(request, ConnectRequest)
+    body = await read_json(request, ConnectRequest)
     name = await _attachable_network_name(engine, manager, request.match_info["id"])
-    await engine.containers.connect(wish.container, name, wish.endpoint_config or EndpointSettings())
+    await engine.containers.connect(body.container, name, body.endpoint_config or EndpointSettings())
     return empty_response(200)
 
 
@@ -180,37 +182,37 @@ async def _attachable_network_name(engine: Engine, manager: ManagerApi, referenc
     """Return the name of an attachable network. Raises NotFound, or Forbidden if it is not attachable."""
     if (local := _find_local(engine, reference)) is not None:
         return local.name
-    found = await _find_network(engine, manager, reference)
-    if not found.attachable:
-        raise not_attachable_error(reference, found.name)
-    return found.name
+    network = await _find_network(engine, manager, reference)
+    if not network.attachable:
+        raise not_attachable_error(reference, network.name)
+    return network.name
 
 
 async def _find_network(engine: Engine, manager: ManagerApi, reference: str) -> NetworkLookupResponse:
     """Look up a network locally or on any manager. Raises NotFound and Unavailable."""
     try:
-        known = engine.networks.inspect(reference)
+        local = engine.networks.inspect(reference)
     except NotFound:
         return msgspec.json.decode(
             await manager.call_any("POST", NETWORK_LOOKUP_PATH, NetworkLookupRequest(network=reference)),
             type=NetworkLookupResponse,
         )
-    return NetworkLookupResponse(name=known.name, attachable=known.attachable)
+    return NetworkLookupResponse(name=local.name, attachable=local.attachable)
 
 
 async def _disconnect(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
-    wish = await read_json(request, DisconnectRequest)
+    body = await read_json(request, DisconnectRequest)
     reference = request.match_info["id"]
     name = (await _find_network(engine, manager, reference)).name
-    await engine.containers.disconnect(wish.container, name, force=wish.force)
+    await engine.containers.disconnect(body.container, name, force=body.force)
     return empty_response(200)
 
 
 async def _prune(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
     text = request.query.get("filters", "")
     filters = Filters.parse(text, PRUNE_FILTERS)
-    wanted = {name for container in engine.containers.list() for name in container.record.endpoints}
-    removed = [network for network in engine.networks.list() if _is_prunable(network, filters, wanted)]
+    in_use = {name for container in engine.containers.list() for name in container.record.endpoints}
+    removed = [network for network in engine.networks.list() if _is_prunable(network, filters, in_use)]
     for network in removed:
         await engine.networks.remove(network.id)
     cluster = await _prune_cluster(manager, text)
@@ -220,16 +222,18 @@ async def _prune(engine: Engine, manager: ManagerApi, request: web.Request) -> w
 async def _prune_cluster(manager: ManagerApi, filters: str) -> Sequence[str]:
     """Prune cluster networks and return their names, or nothing if no manager responds."""
     try:
-        told = await manager.call("POST", "/networks/prune", wait=False, **({"filters": filters} if filters else {}))
+        response = await manager.call(
+            "POST", "/networks/prune", wait=False, **({"filters": filters} if filters else {})
+        )
     except Unavailable:
         return ()
-    return msgspec.json.decode(told, type=_PruneResponse).networks_deleted
+    return msgspec.json.decode(response, type=_PruneResponse).networks_deleted
 
 
-def _is_prunable(network: NetworkInspect, filters: Filters, wanted: set[str]) -> bool:
+def _is_prunable(network: NetworkInspect, filters: Filters, in_use: set[str]) -> bool:
     """Return whether a local network matches the filters and no container, running or stopped, uses it."""
     unused = network.scope == "local" and network.name not in BUILTIN_NETWORKS and not network.containers
-    unused = unused and not {network.name, network.id} & wanted
+    unused = unused and not {network.name, network.id} & in_use
     return unused and filters.matches_labels(network.labels) and _is_older_than(network, filters.values("until"))
 
 

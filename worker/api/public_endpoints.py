@@ -48,9 +48,9 @@ class PublicEndpoints:
     async def dispatch(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
         if not request.secure:
             return await handler(request)
-        if own := self._handlers.get((request.method, request.path)):
+        if public_handler := self._handlers.get((request.method, request.path)):
             origin_checks.check_origin(request.headers)
-            return await unauthenticated.close_after_response(request, own)
+            return await unauthenticated.close_after_response(request, public_handler)
         if request.method == "GET" and self._is_file(request.path):
             return await unauthenticated.close_after_response(request, self._serve_file)
         return await handler(request)

@@ -52,12 +52,14 @@ class _DistributionEndpoints:
         from worker.images.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
 
         reference = parse_reference(request.match_info["name"])
-        kept = (await self.manager.get(REGISTRY_CREDENTIALS_PATH, {})).get(reference.domain, "")
-        accounts = [
-            credentials_from_headers(headers, reference.domain) for headers in (request.headers, {AUTH_HEADER: kept})
+        stored = (await self.manager.get(REGISTRY_CREDENTIALS_PATH, {})).get(reference.domain, "")
+        candidates = [
+            credentials_from_headers(headers, reference.domain) for headers in (request.headers, {AUTH_HEADER: stored})
         ]
         return http.json_response(
-            await try_credentials(accounts, lambda one: self.engine.distribution.describe(reference, one))
+            await try_credentials(
+                candidates, lambda credentials: self.engine.distribution.describe(reference, credentials)
+            )
         )
 
     async def search(self, request: web.Request) -> web.Response:
@@ -80,9 +82,9 @@ async def pull_image(engine: Engine, request: web.Request) -> web.StreamResponse
     reference = _parse_name_and_tag(request.query["fromImage"], request.query.get("tag", ""))
     credentials = credentials_from_headers(request.headers, reference.domain)
     platform = request.query.get("platform", "")
-    every = not (reference.tag or reference.digest)
+    all_tags = not (reference.tag or reference.digest)
     return await stream_json_messages(
-        request, engine.distribution.pull(reference, credentials, platform=platform, every_tag=every)
+        request, engine.distribution.pull(reference, credentials, platform=platform, every_tag=all_tags)
     )
 
 
@@ -96,12 +98,14 @@ def _parse_name_and_tag(name: str, tag: str) -> Reference:
     return parse_reference(f"{reference._replace(tag='', digest='')}:{tag}")
 
 
-async def stream_json_messages(request: web.Request, told: AsyncGenerator[dict[str, Any], None]) -> web.StreamResponse:
+async def stream_json_messages(
+    request: web.Request, messages: AsyncGenerator[dict[str, Any], None]
+) -> web.StreamResponse:
     """Stream messages as JSON lines. A failure before the first message is an HTTP error; later ones are error messages."""
-    async with aclosing(told):
+    async with aclosing(messages):
         async with http.while_connected(request):
-            first = await anext(told, None)
-        lines = (json_line(**message) async for message in told)
+            first = await anext(messages, None)
+        lines = (json_line(**message) async for message in messages)
         return await http.stream_response(
             request, with_error_line(json_line(**first) if first else b"", lines), whole=True
         )
@@ -134,11 +138,11 @@ def requested_platforms(request: web.Request, name: str = "platform") -> list[Pl
     return [parse_json(text, Platform) for text in request.query.getall(name, []) if text]
 
 
-def check_platform(name: str, stored: StoredImage, wanted: Sequence[Platform]) -> None:
+def check_platform(name: str, stored: StoredImage, platforms: Sequence[Platform]) -> None:
     """Raise NotFound if platforms were requested and the image matches none. Each stored image has a single platform."""
-    if wanted and not matches_any_platform(stored.config, wanted):
-        there, names = platform_of(stored.config), ", ".join(map(str, wanted))
+    if platforms and not matches_any_platform(stored.config, platforms):
+        actual, names = platform_of(stored.config), ", ".join(map(str, platforms))
         raise NotFound(
-            f"image with reference {name} was found but its platform ({there}) does not match the specified platform ({names})",
+            f"image with reference {name} was found but its platform ({actual}) does not match the specified platform ({names})",
             ("image", stored.id),
         )

@@ -24,25 +24,25 @@ class _RegistryAdminEndpoints:
         repository = request.query.get("repository", "")
         if not repository:
             raise InvalidArgument("the parameter 'repository' is needed: whose tags")
-        found = await self._directory.list_names(registry_api.ListRequest(repository=repository))
-        if not found.known:
+        listing = await self._directory.list_names(registry_api.ListRequest(repository=repository))
+        if not listing.known:
             raise _repository_not_found(repository)
-        shown = []
-        for tag in found.names:
+        rows = []
+        for tag in listing.names:
             manifest = (await self._directory.find_manifest(repository, tag)).manifest
             if manifest is not None:
-                shown.append({"tag": tag, **msgspec.to_builtins(manifest)})
-        return http.json_response(shown)
+                rows.append({"tag": tag, **msgspec.to_builtins(manifest)})
+        return http.json_response(rows)
 
     async def remove(self, request: web.Request) -> web.Response:
         """Delete a tag, or a manifest with all its tags."""
         repository, reference = request.query.get("repository", ""), request.query.get("reference", "")
         if not (repository and reference):
             raise InvalidArgument("the parameters 'repository' and 'reference' are needed: what to remove")
-        told = await self._directory.delete(repository, reference)
-        if not told.known:
+        result = await self._directory.delete(repository, reference)
+        if not result.known:
             raise _repository_not_found(repository)
-        if not told.done:
+        if not result.done:
             raise NotFound(f"there is no {reference} in {repository}", ("manifest", reference))
         return http.empty_response()
 
@@ -60,8 +60,8 @@ def _repository_not_found(repository: str) -> NotFound:
     return NotFound(f"the cluster's registry has no repository {repository}", ("repository", repository))
 
 
-def routes(directory: RegistryMetadata) -> list[web.RouteDef]:
-    endpoints = _RegistryAdminEndpoints(directory)
+def routes(metadata: RegistryMetadata) -> list[web.RouteDef]:
+    endpoints = _RegistryAdminEndpoints(metadata)
     return [
         web.get(f"{_PATH}/usage", endpoints.repositories),
         web.get(f"{_PATH}/tags", endpoints.tags),

@@ -28,13 +28,13 @@ class RetryingManagerClient:
     async def call(self, path: str, body: msgspec.Struct) -> bytes:
         """Call any manager, retrying through a leader election so that pushes do not fail. All registry calls are idempotent."""
         clock = asyncio.get_running_loop().time
-        patience = clock() + LEADER_WAIT_TIMEOUT
+        deadline = clock() + LEADER_WAIT_TIMEOUT
         while True:
             try:
                 if not self._membership.managers():  # a clone of another node must not record anything
                     raise Unavailable(self._membership.error or "no manager is known")
                 return await self._manager.call_any("POST", path, body, *_REQUEST_TIMEOUTS)
             except Unavailable:
-                if clock() >= patience:
+                if clock() >= deadline:
                     raise
             await asyncio.sleep(_RETRY_DELAY)

@@ -37,20 +37,20 @@ SERVER_HEADER = f"Shoal/{PACKAGE_VERSION} (linux)"
 
 def create_api_app(
     routes: Iterable[web.RouteDef],
-    check: Middleware = authenticate_local,
+    authenticate: Middleware = authenticate_local,
     audit: AuditLog | None = None,
     page: Middleware | None = None,
 ) -> web.Application:
     """Build the application, with each route under "/" and "/v{version}".
 
-    `check` is the authentication middleware. `page` runs before it and serves the unauthenticated dashboard endpoints.
+    `authenticate` is the authentication middleware. `page` runs before it and serves the unauthenticated dashboard endpoints.
     """
     app = http.create_application()
     app.middlewares.insert(0, _close_if_unauthorized)
     if page is not None:
         app.middlewares.append(page)
         app.on_response_prepare.append(dashboard.add_security_headers)
-    app.middlewares.extend([origin_checks.reject_cross_origin, check, unauthenticated.keep_open])
+    app.middlewares.extend([origin_checks.reject_cross_origin, authenticate, unauthenticated.keep_open])
     if audit is not None:
         app.middlewares.insert(0, audit.record_request)
     for route in routes:
@@ -63,10 +63,10 @@ def create_api_app(
 @web.middleware
 async def _close_if_unauthorized(request: web.Request, handler: http.Handler) -> web.StreamResponse:
     """Close a TLS connection after a 401, so that unauthenticated clients cannot keep it open."""
-    answer = await handler(request)
-    if answer.status == Unauthorized.status and request.secure:
-        answer.force_close()
-    return answer
+    response = await handler(request)
+    if response.status == Unauthorized.status and request.secure:
+        response.force_close()
+    return response
 
 
 async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
@@ -86,7 +86,7 @@ async def serve_api(app: web.Application, settings: Settings, tls: ApiTls | None
     runner = create_api_runner(app)
     await runner.setup()
     paths: list[Path] = []
-    over_tcp: list[socket.socket] = []
+    listeners: list[socket.socket] = []
     try:
         for host in settings.hosts or [f"unix://{settings.socket}"]:
             try:
@@ -94,39 +94,39 @@ async def serve_api(app: web.Application, settings: Settings, tls: ApiTls | None
                     await _listen_unix(runner, Path(host.removeprefix("unix://")), settings.group)
                     paths.append(Path(host.removeprefix("unix://")))
                 else:
-                    over_tcp += await _tcp_sockets(host)
+                    listeners += await _tcp_sockets(host)
             except OSError as error:
                 raise Unavailable(f"cannot listen on {host}: {os.strerror(error.errno or errno.EIO)}") from None
             log.info("listening", host=host)
         async with asyncio.TaskGroup() as group:
-            accepting = [group.create_task(_accept(runner, at, tls)) for at in over_tcp if tls is not None]
+            accept_tasks = [group.create_task(_accept(runner, sock, tls)) for sock in listeners if tls is not None]
             yield
-            for task in accepting:
+            for task in accept_tasks:
                 task.cancel()
     finally:
-        for at in over_tcp:
-            at.close()
+        for sock in listeners:
+            sock.close()
         await http.shutdown_server(runner)
         for path in paths:
             path.unlink(missing_ok=True)
 
 
-async def _accept(runner: web.AppRunner, at: socket.socket, tls: ApiTls) -> None:
+async def _accept(runner: web.AppRunner, sock: socket.socket, tls: ApiTls) -> None:
     """Accept TLS connections until canceled. Early clients wait until the server has its certificate."""
     await tls.ready.wait()
-    async with unauthenticated.serve_tls(runner, at, tls.context):
+    async with unauthenticated.serve_tls(runner, sock, tls.context):
         await asyncio.get_running_loop().create_future()
 
 
 async def _tcp_sockets(host: str) -> list[socket.socket]:
     """Create one listening socket for each address that the host resolves to. Raises OSError."""
     name, _, port = host.removeprefix("tcp://").rpartition(":")
-    found = await asyncio.get_running_loop().getaddrinfo(
+    infos = await asyncio.get_running_loop().getaddrinfo(
         name.strip("[]"), int(port), type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
     return [
         socket.create_server(address[:2], family=family, backlog=http.BACKLOG)
-        for family, address in dict.fromkeys((family, address) for family, _, _, _, address in found)
+        for family, address in dict.fromkeys((family, address) for family, _, _, _, address in infos)
     ]
 
 
@@ -137,8 +137,8 @@ async def _listen_unix(runner: web.AppRunner, path: Path, group: str) -> None:
         raise Conflict(f"another daemon already listens on unix://{path}: stop it or choose another --hosts")
     path.unlink(missing_ok=True)
     await http.listen_unix(runner, path)
-    if (owner := group_id(group)) is not None:
-        os.chown(path, -1, owner)
+    if (gid := group_id(group)) is not None:
+        os.chown(path, -1, gid)
         path.chmod(0o660)
 
 

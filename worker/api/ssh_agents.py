@@ -28,48 +28,48 @@ class SshAgentBroker:
         if not build or not id:
             raise InvalidArgument("name the build by build=… and the agent by id=…")
         await request.read()
-        wire = await hijack(request, RAW_STREAM_TYPE)
+        connection = await hijack(request, RAW_STREAM_TYPE)
         taken: asyncio.Future[_AgentConnection] = asyncio.get_running_loop().create_future()
         # an agent never writes first, so this completes only on disconnect
-        gone: asyncio.Future[bytes] = asyncio.create_task(wire.read())
+        disconnect: asyncio.Future[bytes] = asyncio.create_task(connection.read())
         try:
             with self._offers.offer((build, id), taken):
-                await asyncio.wait((taken, gone), return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait((taken, disconnect), return_when=asyncio.FIRST_COMPLETED)
         finally:
-            gone.cancel()
+            disconnect.cancel()
         if taken.done():
-            reader, writer, ended = taken.result()
+            reader, writer, closed = taken.result()
             try:
-                await _relay(reader, writer, wire)
+                await _relay(reader, writer, connection)
             finally:
-                ended.set()
-        return wire
+                closed.set()
+        return connection
 
     async def forward(self, build: str, id: str, reader: StreamReader, writer: StreamWriter) -> None:
         """Relay a build's connection to the agent until either side closes. Return silently if the client offers no connection."""
         with suppress(TimeoutError):
             taken = await self._offers.get((build, id), take=True)
-            ended = asyncio.Event()
-            taken.set_result((reader, writer, ended))
-            await ended.wait()
+            closed = asyncio.Event()
+            taken.set_result((reader, writer, closed))
+            await closed.wait()
 
 
-async def _relay(reader: StreamReader, writer: StreamWriter, wire: HijackedConnection) -> None:
+async def _relay(reader: StreamReader, writer: StreamWriter, connection: HijackedConnection) -> None:
     async def copy_requests() -> None:
         with suppress(ConnectionError):
             while data := await reader.read(_CHUNK_SIZE):
-                await wire.send(data)
+                await connection.send(data)
 
     async def copy_responses() -> None:
         with suppress(ConnectionError):
-            while data := await wire.read():
+            while data := await connection.read():
                 writer.write(data)
                 await writer.drain()
 
-    both = [asyncio.create_task(copy_requests()), asyncio.create_task(copy_responses())]
+    tasks = [asyncio.create_task(copy_requests()), asyncio.create_task(copy_responses())]
     try:
-        await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        for one in both:
-            one.cancel()
-        await asyncio.wait(both)
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)

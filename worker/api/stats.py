@@ -60,18 +60,18 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 async def _stream_samples(engine: Engine, container: Container) -> AsyncGenerator[bytes, None]:
     """Stream samples until the container is removed. They are empty while it is not running."""
-    before: dict[str, Any] | None = None
+    sample: dict[str, Any] | None = None
     loop = asyncio.get_running_loop()
     due = loop.time()
     while _exists(engine, container):
-        before = await take_sample(engine, container, before)
-        yield msgspec.json.encode(before) + b"\n"
+        sample = await take_sample(engine, container, sample)
+        yield msgspec.json.encode(sample) + b"\n"
         due = max(due + SAMPLE_INTERVAL, loop.time())
         await asyncio.sleep(due - loop.time())
 
 
-async def take_sample(engine: Engine, container: Container, before: dict[str, Any] | None) -> dict[str, Any]:
-    """Take one sample in Docker's format. `before` is the previous sample, from which clients compute rates."""
+async def take_sample(engine: Engine, container: Container, previous: dict[str, Any] | None) -> dict[str, Any]:
+    """Take one sample in Docker's format. `previous` is the previous sample, from which clients compute rates."""
     result: dict[str, Any] = {"name": f"/{container.name}", "id": container.id, "os_type": "linux", **_EMPTY_SAMPLE}
     if not container.running:
         return result
@@ -82,8 +82,8 @@ async def take_sample(engine: Engine, container: Container, before: dict[str, An
     result["read"] = datetime.now(UTC).isoformat().replace("+00:00", "Z")
     if networks := engine.networks.stats(container.id):
         result["networks"] = networks
-    if before is not None:
-        result |= {"preread": before["read"], "precpu_stats": before["cpu_stats"]}
+    if previous is not None:
+        result |= {"preread": previous["read"], "precpu_stats": previous["cpu_stats"]}
     return result
 
 
@@ -117,8 +117,8 @@ def top_routes(engine: Engine) -> list[web.RouteDef]:
 
 async def _run_ps(arguments: list[str], pids: Collection[int]) -> str:
     """Run ps for only these pids if the arguments allow it, and otherwise for all processes."""
-    chosen = await run_process([*_PS_COMMAND, *arguments, "-q" + ",".join(map(str, pids))]) if pids else None
-    result = chosen if chosen and not chosen.code else await run_process([*_PS_COMMAND, *arguments])
+    filtered = await run_process([*_PS_COMMAND, *arguments, "-q" + ",".join(map(str, pids))]) if pids else None
+    result = filtered if filtered and not filtered.code else await run_process([*_PS_COMMAND, *arguments])
     if result.code:
         raise ShoalError(f"error running ps: {result.stderr.decode(errors='replace').strip()}")
     return result.stdout.decode(errors="replace")

@@ -37,14 +37,14 @@ def parse_console_size(request: web.Request) -> tuple[int, int]:
     return _parse_dimension(request, "h", "height"), _parse_dimension(request, "w", "width")
 
 
-def _parse_dimension(request: web.Request, name: str, what: str) -> int:
+def _parse_dimension(request: web.Request, name: str, label: str) -> int:
     text = request.query.get(name, "")
     try:
         value = int(text)
     except ValueError:
-        raise InvalidArgument(f'invalid resize {what} "{text}": invalid syntax: a whole number is needed') from None
+        raise InvalidArgument(f'invalid resize {label} "{text}": invalid syntax: a whole number is needed') from None
     if not 0 <= value < 65536:
-        raise InvalidArgument(f'invalid resize {what} "{text}": value out of range: it goes from 0 to 65535')
+        raise InvalidArgument(f'invalid resize {label} "{text}": value out of range: it goes from 0 to 65535')
     return value
 
 
@@ -60,16 +60,16 @@ class _AttachEndpoints:
 
     async def attach(self, request: web.Request) -> web.StreamResponse:
         container = self.engine.containers.get(request.match_info["id"])
-        wishes = _attach_options(request, container)
+        options = _attach_options(request, container)
         future = await self._open_streams(container) if query_bool(request, "stream") else None
-        connection = socket_fd(request)
+        fd = socket_fd(request)
         try:
-            client = await hijack(request, stream_content_type(request, multiplexed=wishes.multiplexed))
+            client = await hijack(request, stream_content_type(request, multiplexed=options.multiplexed))
             self._publish(container, "attach")
             if query_bool(request, "logs"):
-                await self._replay_logs(client, container, wishes)
+                await self._replay_logs(client, container, options)
             if future is not None:
-                await self._serve(client, container, future, wishes, connection)
+                await self._serve(client, container, future, options, fd)
         except ConnectionError:
             return web.Response(status=499)
         finally:
@@ -89,38 +89,38 @@ class _AttachEndpoints:
         future.set_result(await self.engine.runtime.attach(container.id))
         return future
 
-    async def _replay_logs(self, client: HijackedConnection, container: Container, wishes: AttachOptions) -> None:
+    async def _replay_logs(self, client: HijackedConnection, container: Container, options: AttachOptions) -> None:
         async for batch in self.engine.runtime.log(container.id, container.log_path).read_batches():
             for line in batch:
-                if line.stream in wishes.outputs:
-                    await (client.send_frame(line.stream, line.data) if wishes.multiplexed else client.send(line.data))
+                if line.stream in options.outputs:
+                    await (client.send_frame(line.stream, line.data) if options.multiplexed else client.send(line.data))
 
     async def _serve(
         self,
         client: HijackedConnection,
         container: Container,
         future: asyncio.Future[StdioStreams],
-        wishes: AttachOptions,
-        connection: int | None,
+        options: AttachOptions,
+        fd: int | None,
     ) -> None:
         try:
             streams = await future
         except ShoalError:  # the client that started the container gets the error
             return
-        attachment = Attachment(client, streams, wishes, self.engine.settings.root)
-        if await attachment.run(connection) is AttachOutcome.DETACHED:
+        attachment = Attachment(client, streams, options, self.engine.settings.root)
+        if await attachment.run(fd) is AttachOutcome.DETACHED:
             self._publish(container, "detach")
 
     async def attach_websocket(self, request: web.Request) -> web.StreamResponse:
         container = self.engine.containers.get(request.match_info["id"])
-        wishes = _attach_options(request, container, multiplexed=False)
+        options = _attach_options(request, container, multiplexed=False)
         future = await self._open_streams(container)
-        client = WebSocketClient(takes_input=wishes.stdin, text=request_version(request) < (1, 28))
-        wishes = dataclasses.replace(wishes, stdin=True)  # always read, to detect a disconnect
+        client = WebSocketClient(takes_input=options.stdin, text=request_version(request) < (1, 28))
+        options = dataclasses.replace(options, stdin=True)  # always read, to detect a disconnect
         try:
             await client.socket.prepare(request)
             self._publish(container, "attach")
-            attachment = Attachment(client, await future, wishes, self.engine.settings.root)
+            attachment = Attachment(client, await future, options, self.engine.settings.root)
             if await attachment.run() is AttachOutcome.DETACHED:
                 self._publish(container, "detach")
         finally:

@@ -42,14 +42,14 @@ class SwarmEndpoints:
         return http.json_response(await self._lifecycle.init_cluster(await http.read_json(request, dict[str, Any])))
 
     async def join(self, request: web.Request) -> web.Response:
-        wish = await http.read_json(request, JoinRequest)
+        body = await http.read_json(request, JoinRequest)
         await self._lifecycle.join(
-            wish.remote_addrs,
-            wish.join_token,
-            listen=wish.listen_addr,
-            advertise=wish.advertise_addr,
-            data_path=wish.data_path_addr,
-            availability=wish.availability or "active",
+            body.remote_addrs,
+            body.join_token,
+            listen=body.listen_addr,
+            advertise=body.advertise_addr,
+            data_path=body.data_path_addr,
+            availability=body.availability or "active",
         )
         return http.empty_response(200)
 
@@ -64,8 +64,8 @@ class SwarmEndpoints:
     async def restore(self, request: web.Request) -> web.Response:
         """Restore a cluster from the decrypted backup in the body and return the node id. The query sets the manager's addresses."""
         names = ("listen", "advertise", "dataPath")
-        wishes = [request.query.get(name, "") for name in names]
-        return http.json_response(await self._lifecycle.restore(await http.read_large_body(request), *wishes))
+        addresses = [request.query.get(name, "") for name in names]
+        return http.json_response(await self._lifecycle.restore(await http.read_large_body(request), *addresses))
 
 
 def routes(lifecycle: SwarmLifecycle) -> list[web.RouteDef]:

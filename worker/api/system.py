@@ -47,11 +47,11 @@ class SystemEndpoints:
 
     async def ping(self, request: web.Request) -> web.Response:
         text = "" if request.method == "HEAD" else "OK"
-        own = {
+        node_headers = {
             "Swarm": self._membership.swarm_status(),
             "Docker-Experimental": str(self._engine.settings.experimental).lower(),
         }
-        return web.Response(text=text, headers=_PING_HEADERS | own, content_type="text/plain")
+        return web.Response(text=text, headers=_PING_HEADERS | node_headers, content_type="text/plain")
 
     async def version(self, _: web.Request) -> web.Response:
         kernel = platform.release()
@@ -92,8 +92,8 @@ class SystemEndpoints:
     async def info(self, _: web.Request) -> web.Response:
         engine = self._engine
         states = [c.state.status for c in engine.containers.list()]
-        facts: dict[str, Any] = await asyncio.to_thread(host.host_info, engine.settings, self._membership.node_id)
-        facts |= {
+        info: dict[str, Any] = await asyncio.to_thread(host.host_info, engine.settings, self._membership.node_id)
+        info |= {
             "Containers": len(states),
             "ContainersRunning": states.count("running"),
             "ContainersPaused": states.count("paused"),
@@ -104,21 +104,21 @@ class SystemEndpoints:
             "Swarm": await self._swarm_info(),
             "SystemTime": datetime.now(UTC).isoformat().replace("+00:00", "Z"),
         }
-        return http.json_response(facts)
+        return http.json_response(info)
 
     async def _swarm_info(self) -> dict[str, Any]:
-        known = self._membership.swarm_info()
+        local = self._membership.swarm_info()
         if not self._membership.runs_manager:
-            return known
-        told: dict[str, Any] = await self._manager.get(SWARM_INFO_PATH, _PENDING_SWARM_INFO)
-        return known | told | ({"Error": known["Error"]} if known["Error"] else {})
+            return local
+        reported: dict[str, Any] = await self._manager.get(SWARM_INFO_PATH, _PENDING_SWARM_INFO)
+        return local | reported | ({"Error": local["Error"]} if local["Error"] else {})
 
     async def auth(self, request: web.Request) -> web.Response:
         from worker.images.distribution import login
         from worker.images.distribution.credentials import Credentials
 
-        account = await http.read_json(request, Credentials)
-        token = await login.verify_login(account, self._engine.settings)
+        credentials = await http.read_json(request, Credentials)
+        token = await login.verify_login(credentials, self._engine.settings)
         return http.json_response({"Status": "Login Succeeded", "IdentityToken": token})
 
 

@@ -65,22 +65,22 @@ class ApiTls:
             changed = asyncio.create_task(self._membership.wait_for_change())
             self.context.verify_mode = ssl.CERT_REQUIRED if self._membership.is_standalone else ssl.CERT_OPTIONAL
             try:
-                pause = await self._ensure_certificate()
+                delay = await self._ensure_certificate()
                 self.ready.set()
-                await asyncio.wait([changed], timeout=pause)
+                await asyncio.wait([changed], timeout=delay)
             finally:
                 changed.cancel()
 
     def is_signed_by_tls_ca(self, connection: ssl.SSLObject) -> bool:
         """Return whether the client's already verified certificate chains to --tls-ca."""
-        own = certificate_digest(connection.getpeercert(binary_form=True) or b"")
+        digest = certificate_digest(connection.getpeercert(binary_form=True) or b"")
         chain = connection._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # public from Python 3.13 on
         if chain is None:  # a resumed TLS session has no chain
-            return own in self._verified_clients
-        if self._client_ca_digests.isdisjoint(certificate_digest(each.public_bytes(_DER)) for each in chain):
+            return digest in self._verified_clients
+        if self._client_ca_digests.isdisjoint(certificate_digest(cert.public_bytes(_DER)) for cert in chain):
             return False
-        self._verified_clients.pop(own, None)
-        self._verified_clients[own] = None
+        self._verified_clients.pop(digest, None)
+        self._verified_clients[digest] = None
         if len(self._verified_clients) > _MAX_CACHED_CLIENTS:
             del self._verified_clients[next(iter(self._verified_clients))]
         return True
@@ -92,34 +92,34 @@ class ApiTls:
         if self._membership.is_standalone:
             self._server_pem, self._issued_for = "", ()
             return None
-        found = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
-        own = (str(address) for listed in found.values() for address in listed)
-        names = [*self._settings.tls_names, *_LOOPBACK_NAMES, *filter(str.isascii, [host.hostname()]), *own]
-        wanted = (names, self._membership.identity.roots)
-        if not self._membership.runs_manager or (wanted == self._issued_for and time.time() < self._renew_at):
+        interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
+        addresses = (str(address) for assigned in interfaces.values() for address in assigned)
+        names = [*self._settings.tls_names, *_LOOPBACK_NAMES, *filter(str.isascii, [host.hostname()]), *addresses]
+        desired = (names, self._membership.identity.roots)
+        if not self._membership.runs_manager or (desired == self._issued_for and time.time() < self._renew_at):
             return CERTIFICATE_CHECK_INTERVAL
         try:
             key, csr = await asyncio.to_thread(generate_key_and_csr)
-            answer = await self._manager.call(
+            response = await self._manager.call(
                 "POST", users_api.SERVER_CERTIFICATE_PATH, users_api.ServerCertificateRequest(csr, names)
             )
         except ShoalError as error:
             log.warning("the API has no certificate of the cluster yet, trying again", reason=error.message)
             return RETRY_DELAY
-        certificate = msgspec.json.decode(answer, type=str)
-        life = Certificate.from_pem(certificate)
+        certificate = msgspec.json.decode(response, type=str)
+        parsed = Certificate.from_pem(certificate)
         self._server_pem, self._identity = key + certificate, None
-        self._issued_for, self._renew_at = wanted, (life.not_before + life.not_after) / 2
+        self._issued_for, self._renew_at = desired, (parsed.not_before + parsed.not_after) / 2
         return CERTIFICATE_CHECK_INTERVAL
 
     def _select_context(self, connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> int | None:
         """Switch each handshake to a context with the current roots, because an SSLContext cannot remove a trusted root."""
         if self._identity is not self._membership.identity:
             context, identity = _new_server_context(), self._membership.identity
-            own = self._server_pem or (identity.keys.tls + identity.certificate if identity.keys else "")
-            if not (own and (trusted := self._client_cas + identity.roots)):
+            server_pem = self._server_pem or (identity.keys.tls + identity.certificate if identity.keys else "")
+            if not (server_pem and (trusted := self._client_cas + identity.roots)):
                 return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR  # the node left its cluster or is locked
-            load_tls_material(context, own, trusted)
+            load_tls_material(context, server_pem, trusted)
             self._current_context, self._identity = context, identity
         connection.context = self._current_context
         return None
@@ -137,12 +137,12 @@ def _read_tls_files(settings: Settings) -> tuple[str, str]:
     if not settings.tls_ca:
         return "", ""
     try:
-        own = "\n".join(read_text(path) for path in (settings.tls_key, settings.tls_cert))
-        authorities = read_text(settings.tls_ca) + "\n"
-        load_tls_material(_new_server_context(), own, authorities)
+        server_pem = "\n".join(read_text(path) for path in (settings.tls_key, settings.tls_cert))
+        client_cas = read_text(settings.tls_ca) + "\n"
+        load_tls_material(_new_server_context(), server_pem, client_cas)
     except (ssl.SSLError, OSError, ValueError) as error:
         raise InvalidArgument(
             f"the TLS files {settings.tls_cert}, {settings.tls_key} and {settings.tls_ca} cannot be used ({error}): "
             "they are PEM files, and the key is the certificate's"
         ) from None
-    return own, authorities
+    return server_pem, client_cas

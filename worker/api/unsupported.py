@@ -30,16 +30,16 @@ _PLUGIN_ACTIONS = (
 def routes() -> list[web.RouteDef]:
     """Return the routes. Register them before the image routes, whose patterns match almost anything."""
     return [
-        *[web.route(method, path, _unsupported_handler(sentence)) for method, path, sentence in _UNSUPPORTED_ROUTES],
+        *[web.route(method, path, _unsupported_handler(message)) for method, path, message in _UNSUPPORTED_ROUTES],
         *[web.route(method, f"/plugins/{{name:.+}}/{verb}", _plugin_not_found) for method, verb in _PLUGIN_ACTIONS],
         web.delete("/plugins/{name:.+}", _plugin_not_found),
         web.get("/plugins", _list_plugins),
     ]
 
 
-def _unsupported_handler(sentence: str) -> http.Handler:
+def _unsupported_handler(message: str) -> http.Handler:
     async def refuse(_: web.Request) -> web.StreamResponse:
-        raise Unsupported(sentence)
+        raise Unsupported(message)
 
     return refuse
 

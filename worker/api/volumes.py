@@ -56,7 +56,7 @@ class _VolumeEndpoints:
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), _LIST_FILTERS)
         dangling = filters.flag("dangling")
-        shown = [
+        volumes = [
             info
             for info in self._volumes.list()
             if filters.matches_regex("name", info.name)
@@ -65,19 +65,19 @@ class _VolumeEndpoints:
         ]
         if dangling is not None:
             try:
-                unused = await self._find_unused(shown)
+                unused = await self._find_unused(volumes)
             except Unavailable:  # scripts delete what is listed as dangling, so omit whatever a service could reference
-                unused = {info.name for info in shown if not (self._volumes.users(info.name) or _as_candidate(info))}
-            shown = [info for info in shown if (info.name in unused) is dangling]
-        return http.json_response({"Volumes": shown, "Warnings": None})
+                unused = {info.name for info in volumes if not (self._volumes.users(info.name) or _as_candidate(info))}
+            volumes = [info for info in volumes if (info.name in unused) is dangling]
+        return http.json_response({"Volumes": volumes, "Warnings": None})
 
     async def create(self, request: web.Request) -> web.Response:
-        wanted = await http.read_json(request, VolumeCreateRequest)
-        if wanted.cluster_volume_spec is not None:
+        spec = await http.read_json(request, VolumeCreateRequest)
+        if spec.cluster_volume_spec is not None:
             raise Unsupported("cluster volumes (CSI) are not supported: create a local volume")
-        limits.check_labels(wanted.labels or {})
+        limits.check_labels(spec.labels or {})
         info = await self._volumes.create(
-            wanted.name, driver=wanted.driver or "local", options=wanted.driver_opts, labels=wanted.labels
+            spec.name, driver=spec.driver or "local", options=spec.driver_opts, labels=spec.labels
         )
         return http.json_response(info, 201)
 
@@ -97,11 +97,11 @@ class _VolumeEndpoints:
     async def prune(self, request: web.Request) -> web.Response:
         """Remove anonymous volumes that no container or service references. The filter all=true includes named volumes."""
         filters = Filters.parse(request.query.get("filters"), _PRUNE_FILTERS)
-        every = filters.flag("all")
+        prune_all = filters.flag("all")
         selected = [
             info
             for info in msgspec.convert(await self._volumes.disk_usage(), list[VolumeInfo])
-            if filters.matches_labels(info.labels or {}) and (every or ANONYMOUS_LABEL in (info.labels or {}))
+            if filters.matches_labels(info.labels or {}) and (prune_all or ANONYMOUS_LABEL in (info.labels or {}))
         ]
         try:
             unused = await self._find_unused(selected)

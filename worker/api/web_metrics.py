@@ -8,16 +8,16 @@ from worker.host.node import Engine
 
 
 async def collect_web_metrics(engine: Engine) -> MetricsPage:
-    found = await collect_http_stats(engine)
+    by_service = await collect_http_stats(engine)
     statuses = {
         (service, f"{number}xx"): count
-        for service, one in found.items()
-        for number, count in enumerate(one.counts, start=1)
+        for service, stats in by_service.items()
+        for number, count in enumerate(stats.counts, start=1)
     }
-    made = MetricsPage("shoal_web_")
-    made.counters("answers", "Answers of the service's tasks", ("service", "status"), statuses.items())
-    failed = [((service,), one.failed) for service, one in found.items()]
-    made.counters("errors", "Connections and answers of the service's tasks that failed", ("service",), failed)
-    means = {service: one.seconds for service, one in found.items()}
-    made.gauges("answer_seconds", "How long the service's tasks took to answer, of late", "service", means)
-    return made
+    page = MetricsPage("shoal_web_")
+    page.counters("answers", "Answers of the service's tasks", ("service", "status"), statuses.items())
+    failed = [((service,), stats.failed) for service, stats in by_service.items()]
+    page.counters("errors", "Connections and answers of the service's tasks that failed", ("service",), failed)
+    means = {service: stats.seconds for service, stats in by_service.items()}
+    page.gauges("answer_seconds", "How long the service's tasks took to answer, of late", "service", means)
+    return page

@@ -25,24 +25,24 @@ class ArchiveContexts:
         self._dockerfiles: dict[str, str] = {}  # by archive digest, in LRU order
 
     async def receive(
-        self, body: AsyncIterator[bytes], folder: Path, name: str, helpers: HelperPool, room: int
+        self, body: AsyncIterator[bytes], directory: Path, name: str, helpers: HelperPool, max_size: int
     ) -> tuple[str, BuildContext]:
-        """Return the text of the Dockerfile `name` and a context in the empty `folder`. Raises InvalidArgument."""
-        start, digest = bytearray(), hashlib.sha256(encode_record(name.encode(errors="surrogatepass")))
+        """Return the text of the Dockerfile `name` and a context in the empty `directory`. Raises InvalidArgument."""
+        head, digest = bytearray(), hashlib.sha256(encode_record(name.encode(errors="surrogatepass")))
         body = _tee_chunks(body, digest.update)
         async for chunk in body:
-            start += chunk
-            if len(start) > _MAX_BUFFERED_SIZE:
-                text = await receive_context(prepend_bytes(bytes(start), body), folder, name, helpers, room)
-                return text, BuildContext(folder=folder, identity=digest.hexdigest())
+            head += chunk
+            if len(head) > _MAX_BUFFERED_SIZE:
+                text = await receive_context(prepend_bytes(bytes(head), body), directory, name, helpers, max_size)
+                return text, BuildContext(folder=directory, identity=digest.hexdigest())
         identity = digest.hexdigest()
-        turn, unpacked = asyncio.Lock(), ""
+        lock, unpacked = asyncio.Lock(), ""
 
         async def fill() -> None:
             nonlocal unpacked
-            async with turn:
+            async with lock:
                 unpacked = unpacked or await receive_context(
-                    prepend_bytes(bytes(start), body), folder, name, helpers, room
+                    prepend_bytes(bytes(head), body), directory, name, helpers, max_size
                 )
 
         if not (text := self._dockerfiles.pop(identity, "")):
@@ -52,10 +52,10 @@ class ArchiveContexts:
             self._dockerfiles[identity] = text
         if len(self._dockerfiles) > _MAX_CACHED:
             del self._dockerfiles[next(iter(self._dockerfiles))]
-        return text, BuildContext(folder=folder, identity=identity, fill=fill)
+        return text, BuildContext(folder=directory, identity=identity, fill=fill)
 
 
-async def _tee_chunks(chunks: AsyncIterator[bytes], hear: Callable[[bytes], None]) -> AsyncIterator[bytes]:
+async def _tee_chunks(chunks: AsyncIterator[bytes], on_chunk: Callable[[bytes], None]) -> AsyncIterator[bytes]:
     async for chunk in chunks:
-        hear(chunk)
+        on_chunk(chunk)
         yield chunk

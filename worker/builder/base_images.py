@@ -41,33 +41,33 @@ class BaseImages:
         self._locks = KeyedLocks()
         self._pulled: set[tuple[str, str]] = set()
 
-    async def resolve(self, name: str, platform: str, running: StepReporter) -> StoredImage:
+    async def resolve(self, name: str, platform: str, reporter: StepReporter) -> StoredImage:
         """Return the image, pulling it if it is missing, has the wrong platform, or --pull is set. Raises NotFound and pull errors."""
-        wanted = platforms.parse_platform(platform) if platform else None
+        requested = platforms.parse_platform(platform) if platform else None
         async with self._locks[name]:
-            found = self._find_local(name, wanted)
-            if found is None or (
+            image = self._find_local(name, requested)
+            if image is None or (
                 self._request.pull and (name, platform) not in self._pulled and not _is_image_id(name)
             ):
-                await self._pull(name, platform, running)
+                await self._pull(name, platform, reporter)
                 self._pulled.add((name, platform))
-                found = self._find_local(name, wanted)
-            if found is None:
+                image = self._find_local(name, requested)
+            if image is None:
                 raise NotFound(f"{name}: there is no image for {platform or 'this machine'}", ("image", name))
-            self._layer_pins.add(*found.chains)
-            return found
+            self._layer_pins.add(*image.chains)
+            return image
 
-    def _find_local(self, name: str, wanted: Platform | None) -> StoredImage | None:
+    def _find_local(self, name: str, platform: Platform | None) -> StoredImage | None:
         try:
-            found = self._images.find(name)
+            image = self._images.find(name)
         except NotFound:
             return None
-        config = found.config
-        offer = Platform(os=config.os, architecture=config.architecture, variant=config.variant)
-        fits = wanted is None or not config.architecture or platforms.rank_platform(wanted, offer) is not None
-        return found if fits else None
+        config = image.config
+        actual = Platform(os=config.os, architecture=config.architecture, variant=config.variant)
+        matches = platform is None or not config.architecture or platforms.rank_platform(platform, actual) is not None
+        return image if matches else None
 
-    async def _pull(self, name: str, platform: str, running: StepReporter) -> None:
+    async def _pull(self, name: str, platform: str, reporter: StepReporter) -> None:
         try:
             reference = parse_reference(name).with_default_tag()
         except InvalidArgument as error:
@@ -75,13 +75,13 @@ class BaseImages:
         credentials = await self._client.get_credentials(reference.domain)
         async with aclosing(self._distribution().pull(reference, credentials, platform=platform)) as messages:
             async for message in messages:
-                running.report_transfer(message)
+                reporter.report_transfer(message)
 
-    async def try_resolve(self, name: str, running: StepReporter) -> StoredImage | None:
+    async def try_resolve(self, name: str, reporter: StepReporter) -> StoredImage | None:
         """Return a --cache-from image, or None if it cannot be obtained within a minute."""
         try:
             async with asyncio.timeout(60):
-                return await self.resolve(name, "", running)
+                return await self.resolve(name, "", reporter)
         except (ShoalError, TimeoutError):
             return None
 

@@ -116,7 +116,7 @@ class Build:
         return snapshot
 
 
-def cache_key(kind: str, below: str, *parts: object) -> str:
-    """Return the cache key of a step from its parent state `below` and its inputs. `parts` must be JSON-serializable."""
-    text = json.dumps([kind, below, *parts], sort_keys=True)
+def cache_key(kind: str, parent: str, *parts: object) -> str:
+    """Return the cache key of a step from its parent state `parent` and its inputs. `parts` must be JSON-serializable."""
+    text = json.dumps([kind, parent, *parts], sort_keys=True)
     return hashlib.sha256(text.encode("utf-8", "surrogateescape")).hexdigest()

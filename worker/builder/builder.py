@@ -114,8 +114,8 @@ class LocalBuilder:
         assert task is not None
         self._active_builds.add(task)
         try:
-            async with self._tools.bench.temp_dir() as folder:
-                yield folder
+            async with self._tools.bench.temp_dir() as directory:
+                yield directory
         finally:
             self._active_builds.discard(task)
 
@@ -124,8 +124,8 @@ class LocalBuilder:
         """Provide a directory that persists for the current boot only: it is never synced, so a power loss could corrupt it."""
         id = f"{name} (boot {self._tools.snapshots.boot_id[:8]})"
         try:
-            async with self._tools.caches.acquire(id, "private", (0, 0), 0o700, LOCAL_SOURCE_KIND) as (folder, _):
-                yield folder
+            async with self._tools.caches.acquire(id, "private", (0, 0), 0o700, LOCAL_SOURCE_KIND) as (directory, _):
+                yield directory
         finally:
             self.cache.schedule_maintenance()  # it can be measured only now that it is released
 
@@ -133,8 +133,8 @@ class LocalBuilder:
     async def mount_image(self, image: str) -> AsyncIterator[Path]:
         """Mount an image's root file system. Writes to it are discarded when the block exits."""
         stack = LayerStack(tuple(self._images.find(image).chains))
-        async with self._tools.bench.open(stack) as bench:
-            yield bench.root
+        async with self._tools.bench.open(stack) as overlay:
+            yield overlay.root
 
     async def build(
         self,
@@ -155,17 +155,17 @@ class LocalBuilder:
         async with AsyncExitStack() as stack:
             if helpers is None:
                 helpers = await stack.enter_async_context(self.helper_pool())
-            hold = stack.enter_context(self._images.components.pins.pin_scope())
+            pins = stack.enter_context(self._images.components.pins.pin_scope())
             users = self._tools.containers.users
-            networks = SandboxPool(
+            sandboxes = SandboxPool(
                 self._tools.networks, request.extra_hosts, str(users.namespace_path) if users.ids else ""
             )
             build = Build(
                 tools=self._tools, request=request, context=context, client=client, plan=plan, args=args,
-                platform=request.platform, reporter=reporter, hold=hold,
+                platform=request.platform, reporter=reporter, hold=pins,
                 helpers=helpers,
-                sandboxes=await stack.enter_async_context(networks),
-                bases=BaseImages(self._images, self._tools.distribution, request, client, hold),
+                sandboxes=await stack.enter_async_context(sandboxes),
+                bases=BaseImages(self._images, self._tools.distribution, request, client, pins),
                 leftovers=leftovers,
             )  # fmt: skip
             stack.callback(self._tools.snapshots.unpin, build.held)
@@ -178,7 +178,6 @@ class LocalBuilder:
         return stored.id
 
     async def _save_stage_image(self, build: Build, stage: Stage, latest: datetime | None) -> None:
-        """Create an image from a non-target stage."""
         stored = await self._create_image(build, await build.wait_for_stage(stage.number), latest)
         build.reporter.report_stage_image(stage, stored.id)
 
@@ -193,21 +192,21 @@ class LocalBuilder:
         self, build: Build, result: StageResult, names: list[Reference], latest: datetime | None
     ) -> StoredImage:
         step = build.reporter.unplanned_step("exporting to image", after=build.reporter.last_step(build.plan.target))
-        async with build.reporter.track_step(step) as running:
+        async with build.reporter.track_step(step) as reporter:
             if build.request.squash and not (result.unchanged and latest is None):
                 result = await squash_stage(build, result)
             stored = await self._create_image(build, result, latest)
             for name in names:
                 self._images.tag(stored, name)
-            running.result = stored.id.removeprefix("sha256:")[:12]
+            reporter.result = stored.id.removeprefix("sha256:")[:12]
         return stored
 
     def _creation_record(self, build: Build, result: StageResult) -> Snapshot:
         """Return the cache record that dates this image, so that an identical build keeps the creation time and the image id."""
         lines = [text for text, _ in result.history]
         key = cache_key("image", result.identity, msgspec.to_builtins(result.image), lines)
-        found = None if build.request.no_cache else self._tools.snapshots.find(key)
-        return build.pin_snapshot(found or self._tools.snapshots.commit(None, key, result.stack, "image"))
+        cached = None if build.request.no_cache else self._tools.snapshots.find(key)
+        return build.pin_snapshot(cached or self._tools.snapshots.commit(None, key, result.stack, "image"))
 
 
 def _normalize_request(request: BuildRequest) -> BuildRequest:
@@ -233,9 +232,9 @@ def _parse_tag(text: str) -> Reference:
 
 
 def _plan_build(request: BuildRequest) -> tuple[Mapping[str, str | None], BuildPlan]:
-    own = platforms.host_platform()
+    native = platforms.host_platform()
     automatic = platform_args(
-        own, platforms.parse_platform(request.platform) if request.platform else own, request.target
+        native, platforms.parse_platform(request.platform) if request.platform else native, request.target
     )
     plan = make_plan(
         parse_dockerfile(request.dockerfile),
@@ -257,13 +256,13 @@ def _with_labels(plan: BuildPlan, labels: Mapping[str, str]) -> BuildPlan:
     text = " ".join(f"{name}={value}" for name, value in pairs)
     label = ins.Label(text=f"LABEL {text}", line=0, pairs=pairs, literal=True)
     target = msgspec.structs.replace(plan.target, instructions=(*plan.target.instructions, label))
-    stages: tuple[Stage, ...] = tuple(target if one.number == target.number else one for one in plan.stages)
+    stages: tuple[Stage, ...] = tuple(target if stage.number == target.number else stage for stage in plan.stages)
     return msgspec.structs.replace(plan, stages=stages, target=target)
 
 
 async def _apply_dockerignore(build: Build) -> None:
     """Remove ignored files from contexts whose client has not applied its .dockerignore."""
-    contexts = [build.context, *(one for one in build.request.contexts.values() if isinstance(one, BuildContext))]
+    contexts = [build.context, *(named for named in build.request.contexts.values() if isinstance(named, BuildContext))]
     for context in contexts:
         if context is not None and context.ignore:
             await build.helpers.run("leave_out", root=str(context.folder), patterns=list(context.ignore))

@@ -18,13 +18,13 @@ PROXY_ARGS = frozenset(
 
 def platform_args(build: Platform, target: Platform, stage: str) -> dict[str, str]:
     """Return the BUILD* (this node) and TARGET* (the image) ARGs. `stage` is the name of the target stage."""
-    found = {"TARGETSTAGE": stage or "default"}
+    args = {"TARGETSTAGE": stage or "default"}
     for prefix, platform in (("BUILD", build), ("TARGET", target)):
-        found[f"{prefix}PLATFORM"] = str(platform)
-        found[f"{prefix}OS"] = platform.os
-        found[f"{prefix}ARCH"] = platform.architecture
-        found[f"{prefix}VARIANT"] = platform.variant
-    return found
+        args[f"{prefix}PLATFORM"] = str(platform)
+        args[f"{prefix}OS"] = platform.os
+        args[f"{prefix}ARCH"] = platform.architecture
+        args[f"{prefix}VARIANT"] = platform.variant
+    return args
 
 
 def parse_source_date_epoch(args: Mapping[str, str | None]) -> datetime | None:

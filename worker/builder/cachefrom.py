@@ -32,19 +32,19 @@ class CacheFromImages:
     def __init__(self) -> None:
         self._candidates: list[_Candidate] = []
 
-    async def start(self, build: Build, base: StageResult, running: StepReporter) -> None:
+    async def start(self, build: Build, base: StageResult, reporter: StepReporter) -> None:
         for name in build.request.cache_from:
-            if image := await build.bases.try_resolve(name, running):
+            if image := await build.bases.try_resolve(name, reporter):
                 self._add_candidate(image, base)
 
     def _add_candidate(self, image: StoredImage, base: StageResult) -> None:
-        below, steps = list(base.stack.base), base.image.history
+        chains, steps = list(base.stack.base), base.image.history
         same = [step.created_by for step in image.config.history[: len(steps)]] == [step.created_by for step in steps]
-        if not base.history and same and image.chains[: len(below)] == below:
-            self._candidates.append(_Candidate(image.chains[len(below) :], image.config.history[len(steps) :]))
+        if not base.history and same and image.chains[: len(chains)] == chains:
+            self._candidates.append(_Candidate(image.chains[len(chains) :], image.config.history[len(steps) :]))
 
     def match_step(self, text: str) -> str | None:
         """Advance by one step and return a matching image's chain id, "" if the step has no layer, or None if no image matches."""
-        answers = [(candidate, candidate.match_step(text)) for candidate in self._candidates]
-        self._candidates = [candidate for candidate, chain in answers if chain is not None]
-        return next((chain for _, chain in answers if chain is not None), None)
+        results = [(candidate, candidate.match_step(text)) for candidate in self._candidates]
+        self._candidates = [candidate for candidate, chain in results if chain is not None]
+        return next((chain for _, chain in results if chain is not None), None)

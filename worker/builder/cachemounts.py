@@ -50,11 +50,13 @@ class CacheMounts:
 
     def start_up(self) -> None:
         """Load the records. They are never synced, so a directory with a missing or torn record is discarded."""
-        for folder in self._layout.caches.iterdir():
+        for directory in self._layout.caches.iterdir():
             try:
-                self._records[folder.name] = msgspec.json.decode((folder / _RECORD_FILE).read_bytes(), type=CacheMount)
+                self._records[directory.name] = msgspec.json.decode(
+                    (directory / _RECORD_FILE).read_bytes(), type=CacheMount
+                )
             except (FileNotFoundError, msgspec.DecodeError):
-                folder.rename(self._layout.trash_path())
+                directory.rename(self._layout.trash_path())
 
     def __iter__(self) -> Iterator[CacheMount]:
         return iter(tuple(self._records.values()))
@@ -67,21 +69,21 @@ class CacheMounts:
 
     def evict(self, name: str) -> Path:
         """Remove an unused cache and return its renamed directory, which the caller must delete."""
-        grave = self._layout.trash_path()
-        os.rename(self._layout.caches / name, grave)
+        trash = self._layout.trash_path()
+        os.rename(self._layout.caches / name, trash)
         del self._records[name]
         self._unmeasured.discard(name)
-        return grave
+        return trash
 
     def unmeasured(self) -> list[CacheMount]:
         """Return the caches that were used since their size was last measured."""
         return [self._records[name] for name in self._unmeasured if name in self._records]
 
-    async def record_size(self, name: str, measuring: Awaitable[int]) -> None:
-        """Record the size in bytes that `measuring` returns. A use that ends during the measurement marks it as unmeasured again."""
+    async def record_size(self, name: str, measurement: Awaitable[int]) -> None:
+        """Record the size in bytes that `measurement` returns. A use that ends during the measurement marks it as unmeasured again."""
         self._unmeasured.discard(name)
         try:
-            size = await measuring
+            size = await measurement
         except BaseException:
             self._unmeasured.add(name)
             raise
@@ -140,5 +142,5 @@ class CacheMounts:
 
 
 def _dir_name(id: str, number: int, kind: str) -> str:
-    what = id if kind == CACHE_MOUNT_KIND else f"{kind}\0{id}"
-    return hashlib.sha256(f"{number} {what}".encode()).hexdigest()[:32]
+    key = id if kind == CACHE_MOUNT_KIND else f"{kind}\0{id}"
+    return hashlib.sha256(f"{number} {key}".encode()).hexdigest()[:32]

@@ -41,10 +41,10 @@ def merge_config(
     merged = container
     if override is not None:
         empty = ContainerConfig()
-        given = {
+        overrides = {
             name: value
             for name in override.__struct_fields__
             if (value := getattr(override, name)) != getattr(empty, name)
         }
-        merged = msgspec.structs.replace(container, **given)
+        merged = msgspec.structs.replace(container, **overrides)
     return apply_changes(merged, changes)

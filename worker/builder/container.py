@@ -74,14 +74,14 @@ class CommandRunner:
     async def start_up(self) -> None:
         """Remove the containers that a previous daemon left behind."""
         self._bundles.mkdir(mode=0o700, exist_ok=True)
-        found = {path.name for path in self._runtime.oci.root.glob(f"{_ID_PREFIX}*")}
+        ids = {path.name for path in self._runtime.oci.root.glob(f"{_ID_PREFIX}*")}
         for mount in cgroup_hierarchies().mount_points():
             group = mount / self._settings.cgroup_root.lstrip("/")
-            found |= {path.name for path in group.glob(f"{_ID_PREFIX}*")}
-        for id in found:
+            ids |= {path.name for path in group.glob(f"{_ID_PREFIX}*")}
+        for id in ids:
             await self._remove(id)
-        if left := list(self._bundles.iterdir()):
-            await remove_tree(*left)
+        if leftovers := list(self._bundles.iterdir()):
+            await remove_tree(*leftovers)
 
     async def run(self, command: RunCommand, root: Path, output: OutputCallback) -> int:
         """Run the command in the root file system `root` and return its exit code.
@@ -103,10 +103,10 @@ class CommandRunner:
 
     async def _run(self, program: Sequence[str], id: str, bundle: Path, output: OutputCallback) -> int:
         oci, log = self._runtime.oci, bundle / "log"
-        with open_private_null() as empty:
+        with open_private_null() as devnull:
             process = await asyncio.create_subprocess_exec(
                 *program, *oci.global_args, f"--log={log}", "run", "--bundle", str(bundle), id,
-                stdin=empty, stdout=PIPE, stderr=PIPE, start_new_session=True,
+                stdin=devnull, stdout=PIPE, stderr=PIPE, start_new_session=True,
             )  # fmt: skip
         if self.users.ids is not None:
             chown_pipes(process.pid, self.users.ids)
@@ -118,8 +118,8 @@ class CommandRunner:
         except BaseException:
             await asyncio.shield(self._abort(id, process))
             raise
-        if code and (said := _read_runtime_error(log)):
-            raise translate_start_error(said)
+        if code and (message := _read_runtime_error(log)):
+            raise translate_start_error(message)
         return code
 
     async def _abort(self, id: str, process: Process) -> None:
@@ -137,7 +137,7 @@ class CommandRunner:
         if identity.uid == 0:
             sets |= {"permitted": granted, "effective": granted}
         nodes, rules = oci_devices(host)
-        filtered = await self._runtime.seccomp.resolve(_seccomp_profile(tuple(granted)))
+        profile = await self._runtime.seccomp.resolve(_seccomp_profile(tuple(granted)))
         process: dict[str, Any] = {
             "terminal": False,
             "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.additional},
@@ -157,7 +157,7 @@ class CommandRunner:
             "hostname": command.hostname,
             "root": {"path": str(root), "readonly": False},
             "mounts": [*system_mounts(host, None), *command.mounts],
-            "annotations": filtered.annotations,
+            "annotations": profile.annotations,
             "linux": {
                 "namespaces": _namespaces(command.network, self._settings),
                 "cgroupsPath": f"{self._settings.cgroup_root}/{id}",
@@ -167,7 +167,7 @@ class CommandRunner:
                 "readonlyPaths": read_only_paths(host, security),
                 "sysctl": {} if command.network is None else _SYSCTLS,
                 "rootfsPropagation": "rprivate",
-                "seccomp": filtered.linux,
+                "seccomp": profile.linux,
             },
         }
 
@@ -194,17 +194,19 @@ def _with_home(env: list[str], home: str) -> list[str]:
 
 
 def _namespaces(network: str | None, settings: Settings) -> list[dict[str, str]]:
-    found = [{"type": kind} for kind in ("mount", "pid", "ipc", "uts")]
+    namespaces = [{"type": kind} for kind in ("mount", "pid", "ipc", "uts")]
     if network is not None:
-        found.append({"type": "network", "path": network})
-    return found + ([{"type": "cgroup"}] if has_private_cgroupns(HostConfig(), settings.default_cgroupns_mode) else [])
+        namespaces.append({"type": "network", "path": network})
+    return namespaces + (
+        [{"type": "cgroup"}] if has_private_cgroupns(HostConfig(), settings.default_cgroupns_mode) else []
+    )
 
 
 @lru_cache(maxsize=4)
 def _seccomp_profile(granted: tuple[str, ...]) -> dict[str, Any]:
-    found = seccomp.resolve_profile(granted, None)
-    assert found is not None
-    return found
+    profile = seccomp.resolve_profile(granted, None)
+    assert profile is not None
+    return profile
 
 
 def _read_runtime_error(log: Path) -> str:
@@ -223,5 +225,5 @@ async def _forward_output(reader: asyncio.StreamReader | None, stream: int, outp
 
 def build_host_config(resources: Resources, shm_size: int) -> HostConfig:
     """Convert a build's resource limits to a container's HostConfig."""
-    given = {name: getattr(resources, name) for name in Resources.__struct_fields__}
-    return HostConfig(**given, shm_size=shm_size or DEFAULT_SHM_SIZE)
+    limits = {name: getattr(resources, name) for name in Resources.__struct_fields__}
+    return HostConfig(**limits, shm_size=shm_size or DEFAULT_SHM_SIZE)

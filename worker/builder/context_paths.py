@@ -30,12 +30,12 @@ def referenced_paths(dockerfile: str) -> tuple[str, ...] | None:
     return None if "" in paths or len(paths) > _MAX_PATHS else tuple(sorted(paths))
 
 
-def traverses_symlink(folder: Path, paths: Sequence[str]) -> bool:
+def traverses_symlink(directory: Path, paths: Sequence[str]) -> bool:
     """Return whether any path traverses a symbolic link, whose target may not have been transferred. Blocks."""
     for path in paths:
         parts = path.split("/")
         for depth in range(1, len(parts) + 1):
-            if any(found.is_symlink() for found in _expand_wildcard(folder.joinpath(*parts[:depth]))):
+            if any(entry.is_symlink() for entry in _expand_wildcard(directory.joinpath(*parts[:depth]))):
                 return True
     return False
 
@@ -45,11 +45,13 @@ def _expand_wildcard(path: Path) -> Iterator[Path]:
 
 
 def _context_sources(instructions: Sequence[ins.Instruction]) -> Iterator[str]:
-    for one in instructions:
-        if isinstance(one, ins.Copy) and not one.origin:
-            yield from (word for word in one.sources if not is_url(word) and not one.find_heredoc(word))
-        elif isinstance(one, ins.Run):
-            yield from (mount.source for mount in one.mounts if mount.kind == "bind" and not mount.origin)
+    for instruction in instructions:
+        if isinstance(instruction, ins.Copy) and not instruction.origin:
+            yield from (
+                source for source in instruction.sources if not is_url(source) and not instruction.find_heredoc(source)
+            )
+        elif isinstance(instruction, ins.Run):
+            yield from (mount.source for mount in instruction.mounts if mount.kind == "bind" and not mount.origin)
 
 
 def _transfer_path(source: str) -> str:

@@ -26,39 +26,41 @@ _MAX_FILE_SIZE = 4 << 20  # bytes, for a Dockerfile or .dockerignore
 IMAGE_SCHEME, DIRECTORY_SCHEME = "docker-image://", "folder:"
 
 
-async def receive_context(body: AsyncIterator[bytes], folder: Path, name: str, helpers: HelperPool, room: int) -> str:
-    """Unpack the context into the empty `folder` and return the Dockerfile's text. Raises InvalidArgument.
+async def receive_context(
+    body: AsyncIterator[bytes], directory: Path, name: str, helpers: HelperPool, max_size: int
+) -> str:
+    """Unpack the context into the empty `directory` and return the Dockerfile's text. Raises InvalidArgument.
 
     Clients apply .dockerignore themselves but always send it and the Dockerfile. If excluded, these two are removed here.
     """
-    lone = await unpack_context(body, folder, helpers, room)
-    if lone is not None:
-        return lone
-    text = read_dockerfile(folder, name)
-    _drop_excluded(folder, name)
+    dockerfile = await unpack_context(body, directory, helpers, max_size)
+    if dockerfile is not None:
+        return dockerfile
+    text = read_dockerfile(directory, name)
+    _drop_excluded(directory, name)
     return text
 
 
-async def unpack_context(body: AsyncIterator[bytes], folder: Path, helpers: HelperPool, room: int) -> str | None:
-    """Unpack an archive into the empty `folder`. If the body is a bare Dockerfile, return its text. Raises InvalidArgument."""
-    start = b""
+async def unpack_context(body: AsyncIterator[bytes], directory: Path, helpers: HelperPool, max_size: int) -> str | None:
+    """Unpack an archive into the empty `directory`. If the body is a bare Dockerfile, return its text. Raises InvalidArgument."""
+    head = b""
     async for chunk in body:
-        start += chunk
-        if len(start) >= BLOCK_SIZE:
+        head += chunk
+        if len(head) >= BLOCK_SIZE:
             break
-    if not start:
+    if not head:
         raise InvalidArgument("the build context is empty: send a tar archive with a Dockerfile in it")
-    if not detect_compression(start) and not _is_tar(start):
-        return await _read_bare_dockerfile(start, body)
-    await helpers.run("unpack", prepend_bytes(start, body), folder=str(folder), max_bytes=room)
+    if not detect_compression(head) and not _is_tar(head):
+        return await _read_bare_dockerfile(head, body)
+    await helpers.run("unpack", prepend_bytes(head, body), folder=str(directory), max_bytes=max_size)
     return None
 
 
-def read_dockerfile(folder: Path, name: str) -> str:
+def read_dockerfile(directory: Path, name: str) -> str:
     """Return the Dockerfile's text. Raises InvalidArgument if it is missing."""
-    data = _read_context_file(folder, name)
+    data = _read_context_file(directory, name)
     if data is None and name == "Dockerfile":
-        data = _read_context_file(folder, "dockerfile")
+        data = _read_context_file(directory, "dockerfile")
     if data is None:
         raise InvalidArgument(f"Cannot locate specified Dockerfile: {name}")
     return _decode_text(data, name)
@@ -66,14 +68,14 @@ def read_dockerfile(folder: Path, name: str) -> str:
 
 async def split_leading_dockerfile(body: AsyncIterator[bytes], name: str) -> tuple[str, AsyncIterator[bytes]]:
     """Return the text of the body's first record (common/protocol/context_transfer.py) and the rest of the body. Raises InvalidArgument."""
-    start = b""
+    head = b""
     async for chunk in body:
-        start += chunk
-        size = int.from_bytes(start[:4], "big")
+        head += chunk
+        size = int.from_bytes(head[:4], "big")
         if size > _MAX_FILE_SIZE:
             raise InvalidArgument(f"{name} is larger than {_MAX_FILE_SIZE} bytes")
-        if len(start) >= 4 + size:
-            return _decode_text(start[4 : 4 + size], name), prepend_bytes(start[4 + size :], body)
+        if len(head) >= 4 + size:
+            return _decode_text(head[4 : 4 + size], name), prepend_bytes(head[4 + size :], body)
     raise InvalidArgument(f"the request ends before {name} does")
 
 
@@ -84,14 +86,14 @@ def _decode_text(data: bytes, name: str) -> str:
         raise InvalidArgument(f"{name} cannot be read: {error}") from None
 
 
-def read_dockerignore(folder: Path, name: str = ".dockerignore") -> str | None:
+def read_dockerignore(directory: Path, name: str = ".dockerignore") -> str | None:
     """Return the text of a .dockerignore, or None if it is missing. Raises InvalidArgument."""
-    data = _read_context_file(folder, name)
+    data = _read_context_file(directory, name)
     return None if data is None else decode_dockerignore(data)
 
 
-def _is_tar(start: bytes) -> bool:
-    header = start[:BLOCK_SIZE]
+def _is_tar(head: bytes) -> bool:
+    header = head[:BLOCK_SIZE]
     if len(header) < BLOCK_SIZE or header.count(0) == BLOCK_SIZE:
         return len(header) == BLOCK_SIZE
     digits = header[148:156].strip(b" \0")
@@ -99,8 +101,8 @@ def _is_tar(start: bytes) -> bool:
     return is_octal and int(digits, 8) == sum(header) - sum(header[148:156]) + 8 * 32
 
 
-async def _read_bare_dockerfile(start: bytes, rest: AsyncIterator[bytes]) -> str:
-    data = start
+async def _read_bare_dockerfile(head: bytes, rest: AsyncIterator[bytes]) -> str:
+    data = head
     async for chunk in rest:
         data += chunk
         if len(data) > _MAX_FILE_SIZE:
@@ -111,46 +113,46 @@ async def _read_bare_dockerfile(start: bytes, rest: AsyncIterator[bytes]) -> str
         raise InvalidArgument("the build context is neither a tar archive nor a Dockerfile") from None
 
 
-async def prepend_bytes(start: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    yield start
+async def prepend_bytes(head: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    yield head
     async for chunk in rest:
         yield chunk
 
 
-def _read_context_file(folder: Path, name: str) -> bytes | None:
+def _read_context_file(directory: Path, name: str) -> bytes | None:
     """Read a file, resolving links within the context. Return None if it is missing. Raises InvalidArgument."""
-    root = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    root = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        file = open_in_root(root, name, os.O_RDONLY | os.O_NONBLOCK)
+        fd = open_in_root(root, name, os.O_RDONLY | os.O_NONBLOCK)
     except OSError:
         return None
     finally:
         os.close(root)
     try:
-        with os.fdopen(file, "rb", closefd=False) as opened:
+        with os.fdopen(fd, "rb", closefd=False) as opened:
             data = opened.read(_MAX_FILE_SIZE + 1)
     except IsADirectoryError:
         return None
     finally:
-        os.close(file)
+        os.close(fd)
     if len(data) > _MAX_FILE_SIZE:
         raise InvalidArgument(f"{name} is larger than {_MAX_FILE_SIZE} bytes")
     return data
 
 
-def _drop_excluded(folder: Path, name: str) -> None:
-    lines = read_dockerignore(folder)
-    if lines is None:
+def _drop_excluded(directory: Path, name: str) -> None:
+    text = read_dockerignore(directory)
+    if text is None:
         return
-    ignore = IgnoreMatcher(parse_dockerignore(lines))
+    ignore = IgnoreMatcher(parse_dockerignore(text))
     for path in (os.path.normpath(name), ".dockerignore"):
         if (
             ignore.excludes(path)
             and not path.startswith(("/", ".."))
-            and (folder / path).resolve().is_relative_to(folder.resolve())
+            and (directory / path).resolve().is_relative_to(directory.resolve())
         ):
             with suppress(IsADirectoryError):
-                (folder / path).unlink(missing_ok=True)
+                (directory / path).unlink(missing_ok=True)
 
 
 async def fetch_remote(url: str) -> AsyncIterator[bytes]:
@@ -165,43 +167,48 @@ async def fetch_remote(url: str) -> AsyncIterator[bytes]:
 
 
 async def resolve_named_contexts(
-    given: Mapping[str, str], sent: Path, apart: Path, client: BuildClient, helpers: HelperPool, room: int
+    sources: Mapping[str, str],
+    upload_dir: Path,
+    target_dir: Path,
+    client: BuildClient,
+    helpers: HelperPool,
+    max_size: int,
 ) -> dict[str, BuildContext | str]:
     """Resolve named contexts: images, directories of the uploaded archive, git repositories and remote archives.
 
-    `sent` is the unpacked archive. Directories in it that are named contexts move into the empty directory `apart`. Raises
+    `upload_dir` is the unpacked archive. Directories in it that are named contexts move into the empty directory `target_dir`. Raises
     InvalidArgument, Unsupported.
     """
-    found: dict[str, BuildContext | str] = {}
-    for number, (name, source) in enumerate(given.items()):
-        place = apart / str(number)
+    contexts: dict[str, BuildContext | str] = {}
+    for number, (name, source) in enumerate(sources.items()):
+        directory = target_dir / str(number)
         if source.startswith(IMAGE_SCHEME):
-            found[name] = source.removeprefix(IMAGE_SCHEME)
+            contexts[name] = source.removeprefix(IMAGE_SCHEME)
         elif source.startswith(DIRECTORY_SCHEME):
-            _move_top_level_dir(sent, source.removeprefix(DIRECTORY_SCHEME), place)
-            found[name] = BuildContext(folder=place)
+            _move_top_level_dir(upload_dir, source.removeprefix(DIRECTORY_SCHEME), directory)
+            contexts[name] = BuildContext(folder=directory)
         elif repository := parse_git(source):
-            place.mkdir()
-            found[name] = BuildContext(folder=await clone_source(repository, place, client))
+            directory.mkdir()
+            contexts[name] = BuildContext(folder=await clone_source(repository, directory, client))
         elif is_download_url(source):
-            place.mkdir()
-            if await unpack_context(fetch_remote(source), place, helpers, room) is not None:
+            directory.mkdir()
+            if await unpack_context(fetch_remote(source), directory, helpers, max_size) is not None:
                 raise InvalidArgument(f"the build context {name!r} at {source} is no tar archive")
-            found[name] = BuildContext(folder=place)
+            contexts[name] = BuildContext(folder=directory)
         else:
             raise Unsupported(
                 f"the build context {name!r} at {source!r} is not supported: give a folder, a git repository, the http address of an "
                 f"archive, or {IMAGE_SCHEME}NAME"
             )
-    return found
+    return contexts
 
 
-def _move_top_level_dir(sent: Path, name: str, place: Path) -> None:
+def _move_top_level_dir(upload_dir: Path, name: str, target: Path) -> None:
     """Move a directory out of the archive. Only top-level names are allowed, since a path could escape through a link."""
-    path = sent / name
+    path = upload_dir / name
     try:
         if "/" in name or name in ("", ".", "..") or not stat.S_ISDIR(path.lstat().st_mode):
             raise FileNotFoundError
-        os.rename(path, place)
+        os.rename(path, target)
     except FileNotFoundError:
         raise InvalidArgument(f"the build context's archive has no folder {name!r} at its top") from None

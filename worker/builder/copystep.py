@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 CommitChanges = Callable[[Path | None], Snapshot]
 
 
-async def run_copy(stage: StageRunner, running: StepReporter, one: ins.Copy) -> None:
+async def run_copy(stage: StageRunner, reporter: StepReporter, instr: ins.Copy) -> None:
     async with AsyncExitStack() as stack:
-        await _CopyStep(stage, running, one, stack).run()
+        await _CopyStep(stage, reporter, instr, stack).run()
 
 
 class _CopyStep:
@@ -49,42 +49,44 @@ class _CopyStep:
             parse_mode(self._mode)
 
     async def run(self) -> None:
-        one, found = self._instruction, await self._digest()
-        unpack = one.unpack if one.adds else False
-        if one.adds and one.unpack is None and any(map(is_url, one.sources)):
+        instr, summary = self._instruction, await self._digest()
+        unpack = instr.unpack if instr.adds else False
+        if instr.adds and instr.unpack is None and any(map(is_url, instr.sources)):
             unpack = False
-        wish = [
-            found["digest"], self._target, self._owner, self._mode, one.parents, self._exclude, unpack,
-            len(one.sources),
+        inputs = [
+            summary["digest"], self._target, self._owner, self._mode, instr.parents, self._exclude, unpack,
+            len(instr.sources),
         ]  # fmt: skip
 
-        async def execute(adopt: CommitChanges) -> Snapshot:
+        async def execute(commit: CommitChanges) -> Snapshot:
             job = await self._prepare_job()
-            async with self._stage.build.tools.bench.open(self._stage.stack) as bench:
+            async with self._stage.build.tools.bench.open(self._stage.stack) as overlay:
                 await self._stage.build.helpers.run(
-                    "copy", **job, root=str(bench.root), target=self._target, owner=self._owner, mode=self._mode,
+                    "copy", **job, root=str(overlay.root), target=self._target, owner=self._owner, mode=self._mode,
                     unpack=unpack,
                 )  # fmt: skip
-                await bench.unmount()
-                return adopt(bench.upper if any(bench.upper.iterdir()) else None)
+                await overlay.unmount()
+                return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-        key = cache_key("copy", self._stage.identity, wish)
-        await self._stage.run_with_cache(self._running, key, self._history_line(found), execute)
+        key = cache_key("copy", self._stage.identity, inputs)
+        await self._stage.run_with_cache(self._running, key, self._history_line(summary), execute)
 
     async def _digest(self) -> dict[str, Any]:
         """Return the digest of the sources. It is memoized if their origin is immutable."""
-        known, key = self._stage.build.tools.digests, ""
-        one = self._instruction
-        patterns = [] if one.heredocs else [self._stage.state.expand(text) for text in one.sources]
-        fetched = any(is_url(text) or (one.adds and _parse_git_source(text, "", keep_git=False)) for text in patterns)
-        if patterns and not fetched and (identity := await origin_identity(self._stage, one.origin, self._running)):
-            key = cache_key("digest", identity, patterns, self._exclude, one.parents, self._owner, bool(one.origin))
-            if key in known:
-                return known[key]
-        found: dict[str, Any] = await self._stage.build.helpers.run("digest", **await self._prepare_job())
+        cache, key = self._stage.build.tools.digests, ""
+        instr = self._instruction
+        patterns = [] if instr.heredocs else [self._stage.state.expand(text) for text in instr.sources]
+        is_remote = any(
+            is_url(text) or (instr.adds and _parse_git_source(text, "", keep_git=False)) for text in patterns
+        )
+        if patterns and not is_remote and (identity := await origin_identity(self._stage, instr.origin, self._running)):
+            key = cache_key("digest", identity, patterns, self._exclude, instr.parents, self._owner, bool(instr.origin))
+            if key in cache:
+                return cache[key]
+        summary: dict[str, Any] = await self._stage.build.helpers.run("digest", **await self._prepare_job())
         if key:
-            known[key] = found
-        return found
+            cache[key] = summary
+        return summary
 
     async def _prepare_job(self) -> dict[str, Any]:
         if not self._job:
@@ -97,61 +99,63 @@ class _CopyStep:
             }
         return self._job
 
-    def _history_line(self, found: dict[str, Any]) -> str:
+    def _history_line(self, summary: dict[str, Any]) -> str:
         """Return the history line in Docker's format, which includes the digest of the sources."""
-        given = (("chown", self._owner), ("chmod", self._mode))
-        flags = "".join(f"--{name}={value} " for name, value in given if value)
-        word = "ADD" if self._instruction.adds else "COPY"
+        options = (("chown", self._owner), ("chmod", self._mode))
+        flags = "".join(f"--{name}={value} " for name, value in options if value)
+        keyword = "ADD" if self._instruction.adds else "COPY"
         shell = " ".join(self._stage.state.shell())
-        return f"{shell} #(nop) {word} {flags}{found['kind']}:{found['digest']} in {self._target} "
+        return f"{shell} #(nop) {keyword} {flags}{summary['kind']}:{summary['digest']} in {self._target} "
 
 
-async def run_workdir(stage: StageRunner, running: StepReporter, one: ins.Workdir) -> None:
-    text = stage.state.apply(one)
+async def run_workdir(stage: StageRunner, reporter: StepReporter, instr: ins.Workdir) -> None:
+    text = stage.state.apply(instr)
     target, user = stage.state.config.working_dir, stage.state.config.user
     key = cache_key("workdir", stage.identity, target, user)
 
-    async def execute(adopt: CommitChanges) -> Snapshot:
-        async with stage.build.tools.bench.open(stage.stack) as bench:
-            await stage.build.helpers.run("folder", root=str(bench.root), target=target, owner=user)
-            await bench.unmount()
-            return adopt(bench.upper if any(bench.upper.iterdir()) else None)
+    async def execute(commit: CommitChanges) -> Snapshot:
+        async with stage.build.tools.bench.open(stage.stack) as overlay:
+            await stage.build.helpers.run("folder", root=str(overlay.root), target=target, owner=user)
+            await overlay.unmount()
+            return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-    await stage.run_with_cache(running, key, text, execute)
+    await stage.run_with_cache(reporter, key, text, execute)
 
 
 async def _prepare_sources(
-    stage: StageRunner, running: StepReporter, one: ins.Copy, stack: AsyncExitStack
+    stage: StageRunner, reporter: StepReporter, instr: ins.Copy, stack: AsyncExitStack
 ) -> list[dict[str, str]]:
     """Prepare the helper job's sources: paths in the origin, git repositories, downloads and heredocs."""
     state = stage.state
     origin: Path | None = None
     sources: list[dict[str, str]] = []
-    for word in one.sources:
-        document = one.find_heredoc(word)
-        text = word if document else state.expand(word)
-        if document:
-            inside, name = await stack.enter_async_context(stage.build.tools.bench.temp_dir()), document.name
-            data = document.content
-            if document.expand:
+    for word in instr.sources:
+        heredoc = instr.find_heredoc(word)
+        text = word if heredoc else state.expand(word)
+        if heredoc:
+            temp_dir, name = await stack.enter_async_context(stage.build.tools.bench.temp_dir()), heredoc.name
+            data = heredoc.content
+            if heredoc.expand:
                 data = expand_heredoc(data, state.variables(), state.escape)
-            (inside / name).write_bytes(data.encode("utf-8", "surrogateescape"))
-            (inside / name).chmod(0o644)
-            sources.append({"root": str(inside), "pattern": name})
-        elif one.adds and (repository := _parse_git_source(text, state.expand(one.checksum), keep_git=one.keep_git)):
-            inside = await stack.enter_async_context(stage.build.tools.bench.temp_dir())
-            found = await clone_source(repository, inside, stage.build.client)
-            sources.append({"root": str(found), "pattern": "."})
+            (temp_dir / name).write_bytes(data.encode("utf-8", "surrogateescape"))
+            (temp_dir / name).chmod(0o644)
+            sources.append({"root": str(temp_dir), "pattern": name})
+        elif instr.adds and (
+            repository := _parse_git_source(text, state.expand(instr.checksum), keep_git=instr.keep_git)
+        ):
+            temp_dir = await stack.enter_async_context(stage.build.tools.bench.temp_dir())
+            checkout = await clone_source(repository, temp_dir, stage.build.client)
+            sources.append({"root": str(checkout), "pattern": "."})
         elif is_url(text):
-            if not one.adds:
+            if not instr.adds:
                 raise InvalidArgument(f"source can't be a URL for COPY: {text}")
-            inside = await stack.enter_async_context(stage.build.tools.bench.temp_dir())
-            name = await download(text, inside, state.expand(one.checksum), running)
-            sources.append({"root": str(inside), "pattern": name})
+            temp_dir = await stack.enter_async_context(stage.build.tools.bench.temp_dir())
+            name = await download(text, temp_dir, state.expand(instr.checksum), reporter)
+            sources.append({"root": str(temp_dir), "pattern": name})
         else:
-            if one.checksum:
+            if instr.checksum:
                 raise InvalidArgument("checksum can't be specified for local sources")
-            origin = origin or await stack.enter_async_context(open_origin(stage, one.origin, running))
+            origin = origin or await stack.enter_async_context(open_origin(stage, instr.origin, reporter))
             sources.append({"root": str(origin), "pattern": text})
     return sources
 
@@ -167,7 +171,7 @@ def _parse_git_source(address: str, checksum: str, *, keep_git: bool) -> GitSour
 
 
 @asynccontextmanager
-async def open_origin(stage: StageRunner, origin: str, running: StepReporter) -> AsyncIterator[Path]:
+async def open_origin(stage: StageRunner, origin: str, reporter: StepReporter) -> AsyncIterator[Path]:
     """Yield the directory that `--from` refers to: the context, a named context, a stage or an image."""
     build, named = stage.build, origin_context(stage, origin)
     if not origin and named is None:
@@ -177,8 +181,10 @@ async def open_origin(stage: StageRunner, origin: str, running: StepReporter) ->
             await named.fill()
         yield named.folder
         return
-    async with build.tools.bench.open(await origin_stack(build, stage.stage.number, origin, named, running)) as bench:
-        yield bench.root
+    async with build.tools.bench.open(
+        await origin_stack(build, stage.stage.number, origin, named, reporter)
+    ) as overlay:
+        yield overlay.root
 
 
 def origin_context(stage: StageRunner, origin: str) -> BuildContext | str | None:
@@ -186,25 +192,25 @@ def origin_context(stage: StageRunner, origin: str) -> BuildContext | str | None
     return stage.build.request.contexts.get(origin) if origin else stage.context
 
 
-async def origin_identity(stage: StageRunner, origin: str, running: StepReporter) -> str:
+async def origin_identity(stage: StageRunner, origin: str, reporter: StepReporter) -> str:
     """Return an id for the current files of a stage, image or context, or "" if there is none."""
     named = origin_context(stage, origin)
     if named is not None or not origin:
         return named.identity if isinstance(named, BuildContext) else ""
-    stack = await origin_stack(stage.build, stage.stage.number, origin, None, running)
+    stack = await origin_stack(stage.build, stage.stage.number, origin, None, reporter)
     return (stack.snapshots or stack.base or ("",))[-1]
 
 
-async def origin_stack(build: Build, stage: int, origin: str, named: str | None, running: StepReporter) -> LayerStack:
+async def origin_stack(build: Build, stage: int, origin: str, named: str | None, reporter: StepReporter) -> LayerStack:
     """Return the layers of the stage or image that `origin`, or the named context `named`, refers to."""
     number = find_stage_number(build.plan.every, origin, stage) if named is None else None
     if number is not None:
         return (await build.wait_for_stage(number)).stack
     name = (named or origin).removeprefix("docker-image://")
     try:
-        image = await build.bases.resolve(name, build.request.platform, running)
+        image = await build.bases.resolve(name, build.request.platform, reporter)
     except ShoalError as error:
-        if near := closest_match(name, [other.name for other in build.plan.every[:stage] if other.name]):
-            error.message += f" (did you mean the stage {near}?)"
+        if suggestion := closest_match(name, [other.name for other in build.plan.every[:stage] if other.name]):
+            error.message += f" (did you mean the stage {suggestion}?)"
         raise
     return LayerStack(tuple(image.chains))

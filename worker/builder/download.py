@@ -24,23 +24,23 @@ def is_url(text: str) -> bool:
     return text.startswith(("http://", "https://"))
 
 
-async def download(url: str, folder: Path, checksum: str, running: StepReporter) -> str:
-    """Fetch `url` into the empty `folder` and return the file name. Raises InvalidArgument on failure or a checksum mismatch."""
+async def download(url: str, directory: Path, checksum: str, reporter: StepReporter) -> str:
+    """Fetch `url` into the empty `directory` and return the file name. Raises InvalidArgument on failure or a checksum mismatch."""
     name = posixpath.basename(unquote(urlsplit(url).path)) or "index"
     if name in (".", "..") or "\0" in name:
         raise InvalidArgument(f"cannot determine filename for url: {url}")
     if checksum and not checksum.startswith("sha256:"):
         raise InvalidArgument(f"the checksum {checksum!r} is not supported: give it as sha256:<hex>")
-    path = folder / name
+    path = directory / name
     async with fetch_url(url, f"fetching {url} failed") as response:
-        found = await _write_body(response, path, running)
+        digest = await _write_body(response, path, reporter)
         _set_mtime(response, path)
-    if checksum and found != checksum:
-        raise InvalidArgument(f"digest mismatch for {url}: it is {found}, not {checksum}")
+    if checksum and digest != checksum:
+        raise InvalidArgument(f"digest mismatch for {url}: it is {digest}, not {checksum}")
     return name
 
 
-async def _write_body(response: ClientResponse, path: Path, running: StepReporter) -> str:
+async def _write_body(response: ClientResponse, path: Path, reporter: StepReporter) -> str:
     digest, size, total = hashlib.sha256(), 0, response.content_length or 0
     with translate_disk_full("the download"), path.open("xb") as file:
         path.chmod(0o600)
@@ -48,14 +48,14 @@ async def _write_body(response: ClientResponse, path: Path, running: StepReporte
             file.write(chunk)
             digest.update(chunk)
             size += len(chunk)
-            running.report_transfer(progress_message("Downloading", path.name, size, total))
+            reporter.report_transfer(progress_message("Downloading", path.name, size, total))
     return "sha256:" + digest.hexdigest()
 
 
 def _set_mtime(response: ClientResponse, path: Path) -> None:
     """Set the mtime from Last-Modified, or to the epoch if the header is missing, so that it is reproducible."""
     try:
-        moment = parsedate_to_datetime(response.headers["Last-Modified"]).timestamp()
+        mtime = parsedate_to_datetime(response.headers["Last-Modified"]).timestamp()
     except (KeyError, ValueError):
-        moment = 0.0
-    os.utime(path, (moment, moment))
+        mtime = 0.0
+    os.utime(path, (mtime, mtime))

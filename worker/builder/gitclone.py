@@ -42,14 +42,14 @@ async def clone_source(source: GitSource, into: Path, client: BuildClient = ANON
 
     Raises InvalidArgument, Unsupported.
     """
-    source, account = _split_credentials(source)
-    environment = isolated_git_environment() | await _auth_env(source, account, client)
+    source, credentials = _split_credentials(source)
+    environment = isolated_git_environment() | await _auth_env(source, credentials, client)
     async with AsyncExitStack() as stack:
         if await client.has_ssh_agent(_SSH_AGENT_ID):
             await stack.enter_async_context(serve_ssh_agent(client, _SSH_AGENT_ID, into / "agent", (0, 0), 0o600))
-            folder = os.open(into, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-            stack.callback(os.close, folder)
-            socket = f"/proc/{os.getpid()}/fd/{folder}/agent"  # socket paths are limited to 107 bytes
+            dir_fd = os.open(into, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+            stack.callback(os.close, dir_fd)
+            socket = f"/proc/{os.getpid()}/fd/{dir_fd}/agent"  # socket paths are limited to 107 bytes
             environment |= {
                 "SSH_AUTH_SOCK": socket,
                 "GIT_SSH_COMMAND": _SSH_COMMAND,
@@ -60,36 +60,36 @@ async def clone_source(source: GitSource, into: Path, client: BuildClient = ANON
                 f"the daemon has no key for {source.url}: give it your agent by `docker build --ssh default`, or build by `shoal build`, "
                 "which fetches the repository with your own keys"
             )
-        place = await fetch_repository(source, into, environment)
-    check_commit(source, place)
-    found = context_directory(source, place)
+        checkout = await fetch_repository(source, into, environment)
+    check_commit(source, checkout)
+    context_dir = context_directory(source, checkout)
     if not source.keep_git:
-        await remove_tree(place / ".git")
-    return found
+        await remove_tree(checkout / ".git")
+    return context_dir
 
 
 async def fetch_repository(source: GitSource, into: Path, environment: Mapping[str, str]) -> Path:
     """Check out the repository under `into` and return its directory. Raises InvalidArgument, Unsupported."""
-    place = into / "part"
-    place.mkdir()
-    failure, listed = await _run_git(ls_remote_command(source, place), environment, _LIST_REFS_TIMEOUT)
-    if not failure and await _run_all(fetch_commands(source, place, listed, whole=False), environment):
-        place = into / "whole"
-        place.mkdir()
-        failure = await _run_all(fetch_commands(source, place, listed, whole=True), environment)
+    checkout = into / "part"
+    checkout.mkdir()
+    failure, refs = await _run_git(ls_remote_command(source, checkout), environment, _LIST_REFS_TIMEOUT)
+    if not failure and await _run_all(fetch_commands(source, checkout, refs, whole=False), environment):
+        checkout = into / "whole"
+        checkout.mkdir()
+        failure = await _run_all(fetch_commands(source, checkout, refs, whole=True), environment)
     if failure:
         raise InvalidArgument(f"fetching {source.url} failed: {failure}")
-    return place
+    return checkout
 
 
-async def resolve_remote_commit(source: GitSource, folder: Path, environment: Mapping[str, str]) -> str:
-    """Return the commit that the source's ref points to now. `folder` must be empty. Raises InvalidArgument, Unsupported."""
+async def resolve_remote_commit(source: GitSource, directory: Path, environment: Mapping[str, str]) -> str:
+    """Return the commit that the source's ref points to now. `directory` must be empty. Raises InvalidArgument, Unsupported."""
     reference = source.reference or "HEAD"
-    failure, said = await _run_git(ls_remote_command(source, folder), environment, _LIST_REFS_TIMEOUT)
+    failure, output = await _run_git(ls_remote_command(source, directory), environment, _LIST_REFS_TIMEOUT)
     if failure:
         raise InvalidArgument(f"asking {source.url} failed: {failure}")
-    found = [line.partition("\t") for line in said.splitlines()]
-    commit = next((commit for commit, _, name in found if name == reference), "")
+    refs = [line.partition("\t") for line in output.splitlines()]
+    commit = next((commit for commit, _, name in refs if name == reference), "")
     if not commit:
         raise InvalidArgument(f"{source.url} has no {reference.removeprefix('refs/heads/')!r}")
     return commit
@@ -104,15 +104,17 @@ def _split_credentials(source: GitSource) -> tuple[GitSource, str]:
     return source._replace(url=bare), f"{unquote(url.username)}:{unquote(url.password or '')}"
 
 
-async def _auth_env(source: GitSource, account: str, client: BuildClient) -> dict[str, str]:
+async def _auth_env(source: GitSource, credentials: str, client: BuildClient) -> dict[str, str]:
     """Return the git environment that authenticates to the repository's host only.
 
-    The build secrets GIT_AUTH_TOKEN and GIT_AUTH_HEADER take precedence over the credentials in `account`.
+    The build secrets GIT_AUTH_TOKEN and GIT_AUTH_HEADER take precedence over the credentials in `credentials`.
     """
     url = urlsplit(source.url)
     if url.scheme not in _HTTP_SCHEMES:
         return {}
-    header = await _header_from_secrets(url.hostname or "", client) or (account and _basic_auth(account.encode()))
+    header = await _header_from_secrets(url.hostname or "", client) or (
+        credentials and _basic_auth(credentials.encode())
+    )
     return auth_header_env(source, header) if header else {}
 
 
@@ -125,21 +127,21 @@ def auth_header_env(source: GitSource, header: str) -> dict[str, str]:
 
 def auth_token_env(source: GitSource, token: bytes) -> dict[str, str]:
     """Return the git environment for a token. It may be "USER:TOKEN", since some hosts require a specific user name."""
-    account = token.strip()
-    return auth_header_env(source, _basic_auth(account if b":" in account else b"x-access-token:" + account))
+    secret = token.strip()
+    return auth_header_env(source, _basic_auth(secret if b":" in secret else b"x-access-token:" + secret))
 
 
 async def _header_from_secrets(host: str, client: BuildClient) -> str:
     for name in (f"{{}}.{host}", "{}"):
         if token := await client.get_secret(name.format("GIT_AUTH_TOKEN")):
             return _basic_auth(b"x-access-token:" + token.strip())
-        if whole := await client.get_secret(name.format("GIT_AUTH_HEADER")):
-            return whole.decode("utf-8", "replace").strip()
+        if header := await client.get_secret(name.format("GIT_AUTH_HEADER")):
+            return header.decode("utf-8", "replace").strip()
     return ""
 
 
-def _basic_auth(account: bytes) -> str:
-    return f"basic {b64encode(account).decode()}"
+def _basic_auth(credentials: bytes) -> str:
+    return f"basic {b64encode(credentials).decode()}"
 
 
 async def _run_all(commands: list[list[str]], environment: Mapping[str, str]) -> str:
@@ -152,7 +154,7 @@ async def _run_all(commands: list[list[str]], environment: Mapping[str, str]) ->
 
 
 async def _run_git(
-    command: list[str], environment: Mapping[str, str], limit: float = _COMMAND_TIMEOUT
+    command: list[str], environment: Mapping[str, str], timeout: float = _COMMAND_TIMEOUT
 ) -> tuple[str, str]:
     """Return the command's error message ("" on success) and its stdout."""
     try:
@@ -162,13 +164,13 @@ async def _run_git(
     except FileNotFoundError:
         raise Unsupported(GIT_MISSING) from None
     try:
-        async with asyncio.timeout(limit):
-            wrote, said = await process.communicate()
+        async with asyncio.timeout(timeout):
+            stdout, stderr = await process.communicate()
     except TimeoutError:
-        return f"git took longer than {limit} seconds", ""
+        return f"git took longer than {timeout} seconds", ""
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    failure = said.decode(errors="replace").strip() or f"git ended with exit code {process.returncode}"
-    return failure if process.returncode else "", wrote.decode(errors="replace")
+    failure = stderr.decode(errors="replace").strip() or f"git ended with exit code {process.returncode}"
+    return failure if process.returncode else "", stdout.decode(errors="replace")

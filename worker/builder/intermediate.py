@@ -71,8 +71,8 @@ class RunRecorder:
     def start(self) -> None:
         """Start recording. Not called for a cached command."""
         if self._intermediates:
-            folder = self._stage.build.tools.layout.work_dir
-            self._log_file = tempfile.TemporaryFile(dir=folder, buffering=0)  # noqa: SIM115 - __exit__ closes it
+            directory = self._stage.build.tools.layout.work_dir
+            self._log_file = tempfile.TemporaryFile(dir=directory, buffering=0)  # noqa: SIM115 - __exit__ closes it
         self._started_at = datetime.now(UTC)
 
     def write_output(self, stream: int, data: bytes) -> None:
@@ -83,10 +83,8 @@ class RunRecorder:
 
     async def keep_container(self, code: int, changes: Path | None = None) -> None:
         """Create the container, if it should be kept and the command ran. `changes` holds files that are in no layer of the stage."""
-        wanted = self._intermediates and (
-            self._intermediates.keep_failed if code else self._intermediates.keep_succeeded
-        )
-        if not wanted or self._started_at is None:
+        keep = self._intermediates and (self._intermediates.keep_failed if code else self._intermediates.keep_succeeded)
+        if not keep or self._started_at is None:
             return
         try:
             await self._create_container(code, self._started_at, changes)
@@ -95,10 +93,10 @@ class RunRecorder:
 
     async def _create_container(self, code: int, started: datetime, changes: Path | None) -> None:
         assert self._intermediates is not None
-        build, now = self._stage.build, self._stage.result()
-        id, parts = self._intermediates.container_id(self._running.step), build.tools.images.components
-        alone = replace(now.image, config=ContainerConfig(), comment=f"below the container {id}")
-        stored = await assemble_image(build, dataclasses.replace(now, image=alone), started)
+        build, result = self._stage.build, self._stage.result()
+        id, components = self._intermediates.container_id(self._running.step), build.tools.images.components
+        bare_image = replace(result.image, config=ContainerConfig(), comment=f"below the container {id}")
+        stored = await assemble_image(build, dataclasses.replace(result, image=bare_image), started)
         state = ContainerState(status="exited", exit_code=code, started_at=started, finished_at=datetime.now(UTC))
         containers = self._intermediates.containers
         try:
@@ -106,10 +104,10 @@ class RunRecorder:
                 id, self._container_config(stored.id), self._host_config(), state
             )
         finally:
-            parts.catalog.remove(stored.id)
+            components.catalog.remove(stored.id)
         try:
             if changes is not None:
-                os.rename(changes, parts.roots.upper_dir(id))
+                os.rename(changes, components.roots.upper_dir(id))
             await to_thread(self._copy_log, container.log_path)
         except OSError:
             await containers.remove(id)

@@ -23,8 +23,8 @@ class BuildLayout:
         self.links = images.links
 
     def create_dirs(self) -> None:
-        for folder in (self.snapshots, self.caches, self.work_dir):
-            folder.mkdir(parents=True, exist_ok=True, mode=0o711)
+        for directory in (self.snapshots, self.caches, self.work_dir):
+            directory.mkdir(parents=True, exist_ok=True, mode=0o711)
 
     def snapshot_dir(self, id: str) -> Path:
         return self.snapshots / id
@@ -34,9 +34,9 @@ class BuildLayout:
 
     def create_work_dir(self) -> Path:
         """Create a temporary directory for a step or build. The next daemon start removes any that remain."""
-        folder = self.work_dir / secrets.token_hex(8)
-        folder.mkdir(mode=0o755)
-        return folder
+        directory = self.work_dir / secrets.token_hex(8)
+        directory.mkdir(mode=0o755)
+        return directory
 
     def trash_path(self) -> Path:
         """Return an unused path to rename a directory to before deleting it."""

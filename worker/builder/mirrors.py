@@ -21,10 +21,12 @@ class ContentsMissing(Conflict):
 
 
 async def update_mirror(
-    helpers: HelperPool, folder: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
+    helpers: HelperPool, directory: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
 ) -> BuildContext:
-    """Update `folder` from a transfer (common/protocol/context_transfer.py). Raises ContentsMissing, InvalidArgument, TooLarge, NoSpace."""
-    answer = await helpers.run("mirror", transfer, folder=str(folder), client=client, now=time.time_ns())
-    if "wanted" in answer:
-        raise ContentsMissing(answer["wanted"])
-    return BuildContext(folder=Path(answer["files"]), identity=answer["identity"])
+    """Update `directory` from a transfer (common/protocol/context_transfer.py). Raises ContentsMissing, InvalidArgument,
+    TooLarge, NoSpace.
+    """
+    result = await helpers.run("mirror", transfer, folder=str(directory), client=client, now=time.time_ns())
+    if "wanted" in result:
+        raise ContentsMissing(result["wanted"])
+    return BuildContext(folder=Path(result["files"]), identity=result["identity"])

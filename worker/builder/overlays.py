@@ -74,8 +74,8 @@ class StepOverlays:
     async def start_up(self) -> None:
         for point in mounts_below(self._layout.work_dir):
             await lazy_unmount(point)
-        if left := list(self._layout.work_dir.iterdir()):
-            await remove_tree(*left)
+        if leftovers := list(self._layout.work_dir.iterdir()):
+            await remove_tree(*leftovers)
 
     def close(self) -> None:
         self._mounter.close()
@@ -84,27 +84,30 @@ class StepOverlays:
     async def temp_dir(self) -> AsyncIterator[Path]:
         """Provide an empty directory during the block."""
         with translate_disk_full("the build"):
-            folder = self._layout.create_work_dir()
+            directory = self._layout.create_work_dir()
         try:
-            yield folder
+            yield directory
         finally:
-            await asyncio.shield(_remove_work_dir(folder))
+            await asyncio.shield(_remove_work_dir(directory))
 
     @asynccontextmanager
     async def open(self, stack: LayerStack, *, runs: bool = False) -> AsyncIterator[StepOverlay]:
         """Mount an overlay on `stack`. `runs` adds the mount points that a container needs, which never appear in `upper`."""
-        async with self._mounted_layers.keep_mounted(self._snapshots.chains_to_mount(stack)), self.temp_dir() as folder:
+        async with (
+            self._mounted_layers.keep_mounted(self._snapshots.chains_to_mount(stack)),
+            self.temp_dir() as directory,
+        ):
             with translate_disk_full("the build"):
                 for name in ("upper", "work", "merged"):
-                    (folder / name).mkdir(mode=0o755)
+                    (directory / name).mkdir(mode=0o755)
                 async with self._snapshots.prevent_moves(stack.snapshots):
-                    copy_owner_and_mode(folder / "upper", self._snapshots.top_dir(stack))
-            bench = StepOverlay(self._mounter, folder, lambda: self._lower_dirs(stack, runs=runs))
+                    copy_owner_and_mode(directory / "upper", self._snapshots.top_dir(stack))
+            overlay = StepOverlay(self._mounter, directory, lambda: self._lower_dirs(stack, runs=runs))
             try:
-                await bench.mount()
-                yield bench
+                await overlay.mount()
+                yield overlay
             finally:
-                await bench.unmount()
+                await overlay.unmount()
 
     @asynccontextmanager
     async def _lower_dirs(self, stack: LayerStack, *, runs: bool) -> AsyncIterator[list[str]]:
@@ -112,49 +115,49 @@ class StepOverlays:
             yield self._snapshots.lower_links(stack) + [INIT_LINK] * runs
 
     @asynccontextmanager
-    async def writable_view(self, below: Path) -> AsyncIterator[Path]:
-        """Provide a writable view of `below` whose changes are discarded."""
-        async with self.temp_dir() as folder:
+    async def writable_view(self, lower: Path) -> AsyncIterator[Path]:
+        """Provide a writable view of `lower` whose changes are discarded."""
+        async with self.temp_dir() as directory:
             for name in ("upper", "work", "merged"):
-                (folder / name).mkdir(mode=0o755)
-            copy_owner_and_mode(folder / "upper", below)
-            bench = StepOverlay(
-                self._mounter, folder, lambda: nullcontext([os.path.relpath(below, self._layout.links)])
+                (directory / name).mkdir(mode=0o755)
+            copy_owner_and_mode(directory / "upper", lower)
+            overlay = StepOverlay(
+                self._mounter, directory, lambda: nullcontext([os.path.relpath(lower, self._layout.links)])
             )
-            await bench.mount()
+            await overlay.mount()
             try:
-                yield bench.root
+                yield overlay.root
             finally:
-                await bench.unmount()
+                await overlay.unmount()
 
 
-async def _remove_work_dir(folder: Path) -> None:
+async def _remove_work_dir(directory: Path) -> None:
     """Remove a directory, inline if it is small. Starting a process for that would double the time of a fully cached build."""
-    if not _try_remove_inline(folder):
-        await remove_tree(folder)
+    if not _try_remove_inline(directory):
+        await remove_tree(directory)
 
 
 def _try_remove_inline(top: Path) -> bool:
     """Remove a small tree. Return False if it is too large to remove on the event loop, or contains a mount."""
-    folders, files, size = [str(top)], list[str](), 0
+    dirs, files, size = [str(top)], list[str](), 0
     try:
         device = top.lstat().st_dev
-        for folder in folders:
-            with os.scandir(folder) as entries:
+        for directory in dirs:
+            with os.scandir(directory) as entries:
                 for entry in entries:
                     status = entry.stat(follow_symlinks=False)
                     size += status.st_size
-                    (folders if stat.S_ISDIR(status.st_mode) else files).append(entry.path)
+                    (dirs if stat.S_ISDIR(status.st_mode) else files).append(entry.path)
                     if (
                         status.st_dev != device
-                        or len(folders) + len(files) > _MAX_INLINE_FILES
+                        or len(dirs) + len(files) > _MAX_INLINE_FILES
                         or size > _MAX_INLINE_BYTES
                     ):
                         return False
         for file in files:
             os.unlink(file)
-        for folder in reversed(folders):
-            os.rmdir(folder)
+        for directory in reversed(dirs):
+            os.rmdir(directory)
     except OSError:
         return False
     return True

@@ -56,29 +56,29 @@ def make_plan(
     target: str,
     args: Mapping[str, str | None],
     automatic: Mapping[str, str],
-    known: Sequence[str] = (),
+    contexts: Sequence[str] = (),
     *,
     every_stage: bool = False,
 ) -> BuildPlan:
     """Plan the build of `target`. Raises InvalidArgument, NotFound.
 
-    `automatic` holds the platform ARGs. `known` lists the named contexts, which take precedence over stages. `every_stage` also
+    `automatic` holds the platform ARGs. `contexts` lists the named contexts, which take precedence over stages. `every_stage` also
     includes earlier stages that the target does not need.
     """
     expander = Expander(dockerfile.directives.escape)
-    heads, groups = _split_stages(dockerfile.instructions)
-    values = _global_args(heads, args, automatic, expander)
+    global_args, groups = _split_stages(dockerfile.instructions)
+    values = _global_args(global_args, args, automatic, expander)
     names = {start.name for start, *_ in groups if isinstance(start, ins.From) and start.name}
     stages: list[Stage] = []
     for number, group in enumerate(groups):
-        stages.append(_make_stage(number, group, stages, values, expander, known, names))
-    chosen = _find_target(stages, target)
-    needed = _required_stages(stages, chosen.number)
-    spare = frozenset(range(chosen.number)) - needed if every_stage else frozenset()
+        stages.append(_make_stage(number, group, stages, values, expander, contexts, names))
+    target_stage = _find_target(stages, target)
+    needed = _required_stages(stages, target_stage.number)
+    unneeded = frozenset(range(target_stage.number)) - needed if every_stage else frozenset()
     return BuildPlan(
-        stages=tuple(stage for stage in stages if stage.number in needed | spare),
-        spare=spare,
-        target=chosen,
+        stages=tuple(stage for stage in stages if stage.number in needed | unneeded),
+        spare=unneeded,
+        target=target_stage,
         args=values,
         escape=expander.escape,
         unused_args=_unused_args(dockerfile.instructions, args),
@@ -97,31 +97,33 @@ def find_stage_number(stages: Sequence[Stage], name: str, before: int) -> int | 
 
 
 def _split_stages(instructions: Sequence[Instruction]) -> tuple[list[ins.Arg], list[list[Instruction]]]:
-    heads: list[ins.Arg] = []
+    global_args: list[ins.Arg] = []
     groups: list[list[Instruction]] = []
-    for one in instructions:
-        if isinstance(one, ins.From):
-            groups.append([one])
+    for instr in instructions:
+        if isinstance(instr, ins.From):
+            groups.append([instr])
         elif groups:
-            groups[-1].append(one)
-        elif isinstance(one, ins.Arg):
-            heads.append(one)
+            groups[-1].append(instr)
+        elif isinstance(instr, ins.Arg):
+            global_args.append(instr)
         else:
-            raise parse_error(one.line, f"no build stage in current context: {one.text.split()[0]} stands before FROM")
+            raise parse_error(
+                instr.line, f"no build stage in current context: {instr.text.split()[0]} stands before FROM"
+            )
     if not groups:
         raise InvalidArgument("the Dockerfile has no FROM: its first instruction names the image to begin with")
-    return heads, groups
+    return global_args, groups
 
 
 def _global_args(
-    heads: Sequence[ins.Arg], args: Mapping[str, str | None], automatic: Mapping[str, str], expander: Expander
+    declarations: Sequence[ins.Arg], args: Mapping[str, str | None], automatic: Mapping[str, str], expander: Expander
 ) -> dict[str, str]:
     values = dict(automatic)
-    for head in heads:
-        for name, default in head.pairs:
-            given = args.get(name)
-            if given is not None:
-                values[name] = given
+    for declaration in declarations:
+        for name, default in declaration.pairs:
+            override = args.get(name)
+            if override is not None:
+                values[name] = override
             elif default is not None:
                 values[name] = expander.expand(default, values)
     return values
@@ -130,10 +132,10 @@ def _global_args(
 def _make_stage(
     number: int,
     group: Sequence[Instruction],
-    before: Sequence[Stage],
+    earlier: Sequence[Stage],
     values: Mapping[str, str],
     expander: Expander,
-    known: Sequence[str],
+    contexts: Sequence[str],
     names: Set[str],
 ) -> Stage:
     start, *rest = group
@@ -148,13 +150,15 @@ def _make_stage(
         raise parse_error(
             start.line, f"base name ({start.image}) is {image!r}: an ARG before FROM has to give its variable a value"
         )
-    found = None if image in known else find_stage_number(before, image, number) if not image.isdigit() else None
-    base: int | str = image if found is None else found
-    needs = {found} if found is not None else set()
+    base_stage = (
+        None if image in contexts else find_stage_number(earlier, image, number) if not image.isdigit() else None
+    )
+    base: int | str = image if base_stage is None else base_stage
+    needs = {base_stage} if base_stage is not None else set()
     for origin, line in from_references(rest):
-        if origin in known:
+        if origin in contexts:
             continue
-        other = find_stage_number(before, origin, number)
+        other = find_stage_number(earlier, origin, number)
         if other is None and (origin.isdigit() or origin.lower() in names):
             raise parse_error(line, f"invalid from flag value {origin}: it names no stage before this one")
         if other is not None:
@@ -167,13 +171,13 @@ def _make_stage(
 
 def from_references(instructions: Sequence[Instruction]) -> Iterator[tuple[str, int]]:
     """Yield each `--from` value of COPY and RUN --mount, with its line number."""
-    for one in instructions:
-        if isinstance(one, ins.Copy) and one.origin:
-            yield one.origin, one.line
-        elif isinstance(one, ins.Run):
-            for mount in one.mounts:
+    for instr in instructions:
+        if isinstance(instr, ins.Copy) and instr.origin:
+            yield instr.origin, instr.line
+        elif isinstance(instr, ins.Run):
+            for mount in instr.mounts:
                 if mount.origin:
-                    yield mount.origin, one.line
+                    yield mount.origin, instr.line
 
 
 def _find_target(stages: Sequence[Stage], target: str) -> Stage:
@@ -199,5 +203,5 @@ def _required_stages(stages: Sequence[Stage], target: int) -> set[int]:
 
 
 def _unused_args(instructions: Sequence[Instruction], args: Mapping[str, str | None]) -> tuple[str, ...]:
-    declared = {name for one in instructions if isinstance(one, ins.Arg) for name, _ in one.pairs}
+    declared = {name for instr in instructions if isinstance(instr, ins.Arg) for name, _ in instr.pairs}
     return tuple(sorted(set(args) - declared))

@@ -67,44 +67,44 @@ class BuildCache:
     def list_records(self) -> list[CacheRecord]:
         images = {chain for stored in self._tools.images.components.catalog for chain in stored.chains}
         shared: dict[str, bool] = {}
-        found = []
-        for snapshot in sorted(self._tools.snapshots, key=lambda one: one.created_at):
+        records = []
+        for snapshot in sorted(self._tools.snapshots, key=lambda item: item.created_at):
             shared[snapshot.id] = (
                 snapshot.chain in images if not snapshot.is_empty else shared.get(snapshot.parent, True)
             )
-            found.append(self._snapshot_record(snapshot, shared[snapshot.id]))
-        return [*found, *(self._mount_record(mount) for mount in self._tools.caches)]
+            records.append(self._snapshot_record(snapshot, shared[snapshot.id]))
+        return [*records, *(self._mount_record(mount) for mount in self._tools.caches)]
 
-    def _snapshot_record(self, one: Snapshot, shared: bool) -> CacheRecord:
+    def _snapshot_record(self, snapshot: Snapshot, shared: bool) -> CacheRecord:
         return CacheRecord(
-            id=one.id,
-            parents=(one.parent,) if one.parent else (),
-            kind="internal" if one.description == "image" and one.is_empty else "regular",
-            description=one.description,
-            in_use=self._tools.snapshots.is_pinned(one.id),
+            id=snapshot.id,
+            parents=(snapshot.parent,) if snapshot.parent else (),
+            kind="internal" if snapshot.description == "image" and snapshot.is_empty else "regular",
+            description=snapshot.description,
+            in_use=self._tools.snapshots.is_pinned(snapshot.id),
             shared=shared,
-            size=max(one.size, 0),
-            created_at=one.created_at,
-            used_at=one.used_at,
-            uses=one.uses,
+            size=max(snapshot.size, 0),
+            created_at=snapshot.created_at,
+            used_at=snapshot.used_at,
+            uses=snapshot.uses,
         )
 
-    def _mount_record(self, one: CacheMount) -> CacheRecord:
+    def _mount_record(self, mount: CacheMount) -> CacheRecord:
         return CacheRecord(
-            id=one.name,
-            kind=one.kind,
-            description=f"{_MOUNT_DESCRIPTIONS[one.kind]} {one.id}",
-            in_use=self._tools.caches.is_in_use(one.name),
-            size=one.size,
-            created_at=one.created_at,
-            used_at=one.used_at,
-            uses=one.uses,
+            id=mount.name,
+            kind=mount.kind,
+            description=f"{_MOUNT_DESCRIPTIONS[mount.kind]} {mount.id}",
+            in_use=self._tools.caches.is_in_use(mount.name),
+            size=mount.size,
+            created_at=mount.created_at,
+            used_at=mount.used_at,
+            uses=mount.uses,
         )
 
     def filter_records(self, filters: Filters) -> list[CacheRecord]:
         """Return the user-visible records that match the filters. Raises InvalidArgument."""
-        fits = _filter_predicate(filters)
-        return [row for row in self.list_records() if row.kind != "internal" and fits(row)]
+        matches = _filter_predicate(filters)
+        return [row for row in self.list_records() if row.kind != "internal" and matches(row)]
 
     def disk_usage(self) -> list[dict[str, Any]]:
         return [row.to_api() for row in self.list_records() if row.kind != "internal"]
@@ -122,29 +122,29 @@ class BuildCache:
         """Remove records and return their ids and the bytes freed. A parent is removed only after all its children."""
         removed: list[str] = []
         space, total = 0, sum(row.size for row in self.list_records() if not row.shared)
-        pending, graves = sorted(rows, key=lambda row: row.used_at), list[Path]()
-        enough = self._stop_condition(keep, free)
-        while pending and not enough(total - space, space):
-            standing = self._tools.snapshots.parent_ids()
-            row = next((row for row in pending if row.id not in standing), None)
+        pending, trash = sorted(rows, key=lambda row: row.used_at), list[Path]()
+        should_stop = self._stop_condition(keep, free)
+        while pending and not should_stop(total - space, space):
+            parents = self._tools.snapshots.parent_ids()
+            row = next((row for row in pending if row.id not in parents), None)
             if row is None:
                 break
             pending.remove(row)
-            if (grave := self._evict(row)) is not None:
-                graves.append(grave)
+            if (path := self._evict(row)) is not None:
+                trash.append(path)
             removed.append(row.id)
             space += 0 if row.shared else row.size
-        if graves:
-            await remove_tree(*graves)
+        if trash:
+            await remove_tree(*trash)
         if removed:
             await self._tools.images.components.garbage.collect()
         return removed, space
 
     def _stop_condition(self, keep: int, free: int) -> Callable[[int, int], bool]:
-        at_first = self._tools.images.components.layout.free_bytes()
+        initial_free = self._tools.images.components.layout.free_bytes()
 
-        def should_stop(left: int, reclaimed: int) -> bool:
-            return bool((keep and left <= keep) or (free and at_first + reclaimed >= free))
+        def should_stop(remaining: int, reclaimed: int) -> bool:
+            return bool((keep and remaining <= keep) or (free and initial_free + reclaimed >= free))
 
         return should_stop
 
@@ -174,16 +174,16 @@ class BuildCache:
 
     async def maintain(self) -> None:
         sizes: dict[str, int] = {}
-        unknown = [snapshot for snapshot in self._tools.snapshots if snapshot.size < 0]
+        unmeasured = [snapshot for snapshot in self._tools.snapshots if snapshot.size < 0]
         mounts = self._tools.caches.unmeasured()
-        if unknown or mounts:
+        if unmeasured or mounts:
             async with HelperPool(self._tools.spare) as helpers:
-                for snapshot in unknown:
+                for snapshot in unmeasured:
                     await self._measure_snapshot(helpers, snapshot, sizes)
                 for mount in mounts:
                     job = "mirrored" if mount.kind == LOCAL_SOURCE_KIND else "usage"
-                    folder = str(self._tools.caches.data_dir(mount.name))
-                    await self._tools.caches.record_size(mount.name, helpers.run(job, folder=folder))
+                    directory = str(self._tools.caches.data_dir(mount.name))
+                    await self._tools.caches.record_size(mount.name, helpers.run(job, folder=directory))
         await self._tools.snapshots.flush(sizes)
         limit = self._size_limit()
         if sum(row.size for row in self.list_records() if not row.shared) > limit:
@@ -201,34 +201,41 @@ class BuildCache:
         return status.f_blocks * status.f_frsize // _DISK_SHARE_DIVISOR
 
 
-def _prune_predicate(filters: Filters, every: bool) -> Callable[[CacheRecord], bool]:
+def _prune_predicate(filters: Filters, prune_all: bool) -> Callable[[CacheRecord], bool]:
     """Return a predicate for prunable records: not in use, and not shared unless requested. Raises InvalidArgument."""
-    fits = _filter_predicate(filters)
-    with_shared = every or "shared" in filters or "private" in filters
-    return lambda row: fits(row) and not row.in_use and (with_shared or not row.shared)
+    matches = _filter_predicate(filters)
+    with_shared = prune_all or "shared" in filters or "private" in filters
+    return lambda row: matches(row) and not row.in_use and (with_shared or not row.shared)
 
 
 def _filter_predicate(filters: Filters) -> Callable[[CacheRecord], bool]:
     """Compile the filters into a predicate. Raises InvalidArgument."""
-    moments = [parse_datetime(text) for name in ("until", "unused-for") for text in filters.values(name)]
-    if len(moments) > 1:
+    cutoffs = [parse_datetime(text) for name in ("until", "unused-for") for text in filters.values(name)]
+    if len(cutoffs) > 1:
         raise InvalidArgument("more than one until filter specified")
-    switches = {
+    flags = {
         "in_use": filters.flag("inuse"),
         "shared": filters.flag("shared"),
     }
     if (private := filters.flag("private")) is not None:
-        switches["shared"] = not private
+        flags["shared"] = not private
 
     def matches(row: CacheRecord) -> bool:
-        if any(wanted is not None and getattr(row, name) is not wanted for name, wanted in switches.items()):
+        if any(expected is not None and getattr(row, name) is not expected for name, expected in flags.items()):
             return False
-        named = (
+        fields_match = (
             filters.matches_prefix("id", row.id)
             and filters.matches_exact("type", row.kind)
             and filters.matches_regex("description", row.description)
         )
-        below = not filters.values("parent") or any(parent in filters.values("parent") for parent in row.parents)
-        return named and below and filters.matches_labels({}) and all(row.used_at < moment for moment in moments)
+        parent_matches = not filters.values("parent") or any(
+            parent in filters.values("parent") for parent in row.parents
+        )
+        return (
+            fields_match
+            and parent_matches
+            and filters.matches_labels({})
+            and all(row.used_at < cutoff for cutoff in cutoffs)
+        )
 
     return matches

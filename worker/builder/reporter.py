@@ -76,16 +76,16 @@ class BuildReporter:
 
     def add_stage(self, stage: Stage, after: BuildStep) -> None:
         """Add the steps of a stage that only an ONBUILD trigger needs."""
-        for position, one in enumerate((stage.start, *stage.instructions)):
+        for position, instr in enumerate((stage.start, *stage.instructions)):
             after = self._steps[stage.number, position] = BuildStep(
-                id=_step_id(stage.number, position, one.text, after.id),
-                text=one.text,
+                id=_step_id(stage.number, position, instr.text, after.id),
+                text=instr.text,
                 inputs=(after.id,),
                 stage=stage.label,
                 stage_number=position + 1,
                 stage_total=1 + len(stage.instructions),
-                runs=isinstance(one, ins.Run),
-                line=one.line,
+                runs=isinstance(instr, ins.Run),
+                line=instr.line,
             )
 
     def report_stage_image(self, stage: Stage, image: str) -> None:
@@ -98,14 +98,14 @@ class BuildReporter:
     async def track_step(self, step: BuildStep) -> AsyncIterator[StepReporter]:
         """Report the step's start, then its completion or failure. A canceled step reports nothing further."""
         self._progress(Started(step, _now()))
-        running = StepReporter(step, self._progress)
+        reporter = StepReporter(step, self._progress)
         try:
-            yield running
+            yield reporter
         except ShoalError as error:
             code = error.exit_code if isinstance(error, BuildFailed) else 0
             self._progress(Failed(step, _now(), error.message, code))
             raise
-        self._progress(Done(step, _now(), running.result))
+        self._progress(Done(step, _now(), reporter.result))
 
 
 def _now() -> datetime:
@@ -117,36 +117,36 @@ def _step_id(*parts: object) -> str:
 
 
 def _plan_steps(plan: BuildPlan) -> dict[tuple[int, int], BuildStep]:
-    found: dict[tuple[int, int], BuildStep] = {}
+    steps: dict[tuple[int, int], BuildStep] = {}
     total = sum(1 + len(stage.instructions) for stage in plan.stages)
     for stage in plan.stages:
-        for position, one in enumerate((stage.start, *stage.instructions)):
-            above = [found[stage.number, position - 1].id] if position else []
-            others = _input_stages(plan.stages, stage, one)
+        for position, instr in enumerate((stage.start, *stage.instructions)):
+            previous = [steps[stage.number, position - 1].id] if position else []
+            others = _input_stages(plan.stages, stage, instr)
             if not position and isinstance(stage.base, int):
                 others.append(stage.base)
-            inputs = (*above, *(_last_step_id(found, number) for number in others))
-            found[stage.number, position] = BuildStep(
-                id=_step_id(stage.number, position, one.text, *inputs),
-                text=one.text,
+            inputs = (*previous, *(_last_step_id(steps, number) for number in others))
+            steps[stage.number, position] = BuildStep(
+                id=_step_id(stage.number, position, instr.text, *inputs),
+                text=instr.text,
                 inputs=inputs,
-                number=len(found) + 1,
+                number=len(steps) + 1,
                 total=total,
                 stage=stage.label if len(plan.stages) > 1 else "",
                 stage_number=position + 1,
                 stage_total=1 + len(stage.instructions),
-                runs=isinstance(one, ins.Run),
-                line=one.line,
+                runs=isinstance(instr, ins.Run),
+                line=instr.line,
             )
-    return found
+    return steps
 
 
-def _input_stages(stages: Sequence[Stage], stage: Stage, one: ins.Instruction) -> list[int]:
-    names = [one.origin] if isinstance(one, ins.Copy) else []
-    names += [mount.origin for mount in one.mounts] if isinstance(one, ins.Run) else []
+def _input_stages(stages: Sequence[Stage], stage: Stage, instr: ins.Instruction) -> list[int]:
+    names = [instr.origin] if isinstance(instr, ins.Copy) else []
+    names += [mount.origin for mount in instr.mounts] if isinstance(instr, ins.Run) else []
     numbers = (find_stage_number(stages, name, stage.number) for name in names if name)
     return [number for number in numbers if number is not None and number in stage.needs]
 
 
-def _last_step_id(found: dict[tuple[int, int], BuildStep], stage: int) -> str:
-    return found[max(key for key in found if key[0] == stage)].id
+def _last_step_id(steps: dict[tuple[int, int], BuildStep], stage: int) -> str:
+    return steps[max(key for key in steps if key[0] == stage)].id

@@ -49,170 +49,170 @@ class RunMounts:
 
     def __init__(self, stage: StageRunner, mounts: tuple[RunMount, ...]) -> None:
         self._stage = stage
-        self._mounts = [_expand_mount(stage, one) for one in mounts]
+        self._mounts = [_expand_mount(stage, spec) for spec in mounts]
 
-    async def cache_key_parts(self, running: StepReporter) -> list[Any]:
-        return [[msgspec.to_builtins(one), await self._content_key(one, running)] for one in self._mounts]
+    async def cache_key_parts(self, reporter: StepReporter) -> list[Any]:
+        return [[msgspec.to_builtins(spec), await self._content_key(spec, reporter)] for spec in self._mounts]
 
-    async def _content_key(self, one: RunMount, running: StepReporter) -> str:
+    async def _content_key(self, spec: RunMount, reporter: StepReporter) -> str:
         """Return a digest of a bind mount's content, or the origin's identity if a whole stage or image is mounted."""
-        if one.kind != "bind":
+        if spec.kind != "bind":
             return ""
-        identity = await origin_identity(self._stage, one.origin, running)
+        identity = await origin_identity(self._stage, spec.origin, reporter)
         if not identity:
-            return await self._digest(one, running)
-        if not one.source.strip("/") and origin_context(self._stage, one.origin) is None:
+            return await self._digest(spec, reporter)
+        if not spec.source.strip("/") and origin_context(self._stage, spec.origin) is None:
             return identity  # not for a context, whose identity also changes with mtimes
-        known, key = self._stage.build.tools.digests, cache_key("mounted", identity, one.source)
-        if key not in known:
-            known[key] = {"digest": await self._digest(one, running)}
-        return str(known[key]["digest"])
+        cache, key = self._stage.build.tools.digests, cache_key("mounted", identity, spec.source)
+        if key not in cache:
+            cache[key] = {"digest": await self._digest(spec, reporter)}
+        return str(cache[key]["digest"])
 
-    async def _digest(self, one: RunMount, running: StepReporter) -> str:
+    async def _digest(self, spec: RunMount, reporter: StepReporter) -> str:
         build = self._stage.build
-        async with open_origin(self._stage, one.origin, running) as folder:
-            source = {"root": str(folder), "pattern": one.source or "/"}
-            found = await build.helpers.run("digest", sources=[source], owners=True)
-        return str(found["digest"])
+        async with open_origin(self._stage, spec.origin, reporter) as root:
+            source = {"root": str(root), "pattern": spec.source or "/"}
+            result = await build.helpers.run("digest", sources=[source], owners=True)
+        return str(result["digest"])
 
-    async def prepare(self, folder: Path, running: StepReporter, stack: AsyncExitStack) -> PreparedMounts:
-        """Set up all mounts until `stack` closes. `folder` is the step's private directory."""
-        ready = PreparedMounts()
-        stack.callback(unmount_subpaths, folder)
-        for number, one in enumerate(self._mounts):
-            if one.kind == "bind":
-                await self._add_bind(one, folder, number, running, stack, ready)
-            elif one.kind == "cache":
-                await self._add_cache(one, folder, number, running, stack, ready)
-            elif one.kind == "tmpfs":
-                _add_tmpfs(one, ready)
-        await self._add_secrets(folder, stack, ready)
-        await self._add_ssh_agents(folder, stack, ready)
-        return ready
+    async def prepare(self, work_dir: Path, reporter: StepReporter, stack: AsyncExitStack) -> PreparedMounts:
+        """Set up all mounts until `stack` closes. `work_dir` is the step's private directory."""
+        prepared = PreparedMounts()
+        stack.callback(unmount_subpaths, work_dir)
+        for number, spec in enumerate(self._mounts):
+            if spec.kind == "bind":
+                await self._add_bind(spec, work_dir, number, reporter, stack, prepared)
+            elif spec.kind == "cache":
+                await self._add_cache(spec, work_dir, number, reporter, stack, prepared)
+            elif spec.kind == "tmpfs":
+                _add_tmpfs(spec, prepared)
+        await self._add_secrets(work_dir, stack, prepared)
+        await self._add_ssh_agents(work_dir, stack, prepared)
+        return prepared
 
     async def _add_bind(
         self,
-        one: RunMount,
-        folder: Path,
+        spec: RunMount,
+        work_dir: Path,
         number: int,
-        running: StepReporter,
+        reporter: StepReporter,
         stack: AsyncExitStack,
-        ready: PreparedMounts,
+        prepared: PreparedMounts,
     ) -> None:
         build = self._stage.build
-        root = await stack.enter_async_context(open_origin(self._stage, one.origin, running))
-        if one.read_only is False:
+        root = await stack.enter_async_context(open_origin(self._stage, spec.origin, reporter))
+        if spec.read_only is False:
             root = await stack.enter_async_context(build.tools.bench.writable_view(root))
-        self._mount_subpath(one, root, folder, number, ready, read_only=one.read_only is not False)
+        self._mount_subpath(spec, root, work_dir, number, prepared, read_only=spec.read_only is not False)
 
     async def _add_cache(
         self,
-        one: RunMount,
-        folder: Path,
+        spec: RunMount,
+        work_dir: Path,
         number: int,
-        running: StepReporter,
+        reporter: StepReporter,
         stack: AsyncExitStack,
-        ready: PreparedMounts,
+        prepared: PreparedMounts,
     ) -> None:
-        build, owner = self._stage.build, (int(one.uid or 0), int(one.gid or 0))
+        build, owner = self._stage.build, (int(spec.uid or 0), int(spec.gid or 0))
         caches = build.tools.caches
-        taken = caches.acquire(one.id or one.target, one.sharing, owner, int(one.mode or "755", 8))
-        root, new = await stack.enter_async_context(taken)
-        if new and one.origin:
-            async with open_origin(self._stage, one.origin, running) as start:
-                source = {"root": str(start), "pattern": one.source or "/"}
+        acquisition = caches.acquire(spec.id or spec.target, spec.sharing, owner, int(spec.mode or "755", 8))
+        root, is_new = await stack.enter_async_context(acquisition)
+        if is_new and spec.origin:
+            async with open_origin(self._stage, spec.origin, reporter) as seed:
+                source = {"root": str(seed), "pattern": spec.source or "/"}
                 await build.helpers.run(
                     "copy", sources=[source], root=str(root), target="/", owner="", mode="", owners=True, unpack=False
                 )
-        inside = one if not one.origin else msgspec.structs.replace(one, source="")
-        self._mount_subpath(inside, root, folder, number, ready, read_only=bool(one.read_only))
+        effective = spec if not spec.origin else msgspec.structs.replace(spec, source="")
+        self._mount_subpath(effective, root, work_dir, number, prepared, read_only=bool(spec.read_only))
 
     def _mount_subpath(
-        self, one: RunMount, root: Path, folder: Path, number: int, ready: PreparedMounts, *, read_only: bool
+        self, spec: RunMount, root: Path, work_dir: Path, number: int, prepared: PreparedMounts, *, read_only: bool
     ) -> None:
         """Bind-mount the mount's source path, resolved within `root`."""
-        top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        root_fd = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            part = open_in_root(top, one.source.strip("/") or ".", os.O_PATH)
+            fd = open_in_root(root_fd, spec.source.strip("/") or ".", os.O_PATH)
         except OSError as error:
-            raise NotFound(f"failed to mount {one.source!r} at {one.target}: {error.strerror}") from None
+            raise NotFound(f"failed to mount {spec.source!r} at {spec.target}: {error.strerror}") from None
         finally:
-            os.close(top)
+            os.close(root_fd)
         try:
-            path, is_folder = bind_mount_fd(folder, number, part), stat.S_ISDIR(os.fstat(part).st_mode)
+            path, is_dir = bind_mount_fd(work_dir, number, fd), stat.S_ISDIR(os.fstat(fd).st_mode)
         finally:
-            os.close(part)
-        ready.mounts.append(_oci_bind_mount(str(path), one.target, read_only=read_only))
-        ready.targets.append((one.target, is_folder))
+            os.close(fd)
+        prepared.mounts.append(_oci_bind_mount(str(path), spec.target, read_only=read_only))
+        prepared.targets.append((spec.target, is_dir))
 
-    async def _add_secrets(self, folder: Path, stack: AsyncExitStack, ready: PreparedMounts) -> None:
-        wanted = [one for one in self._mounts if one.kind == "secret"]
-        if not wanted:
+    async def _add_secrets(self, work_dir: Path, stack: AsyncExitStack, prepared: PreparedMounts) -> None:
+        specs = [spec for spec in self._mounts if spec.kind == "secret"]
+        if not specs:
             return
-        place = folder / "secrets"
-        place.mkdir(mode=0o700)
-        mount("tmpfs", str(place), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700,size=16m")
-        stack.callback(unmount, str(place), MNT_DETACH | UMOUNT_NOFOLLOW)
-        for number, one in enumerate(wanted):
-            id = one.id or os.path.basename(one.target)
+        secrets_dir = work_dir / "secrets"
+        secrets_dir.mkdir(mode=0o700)
+        mount("tmpfs", str(secrets_dir), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700,size=16m")
+        stack.callback(unmount, str(secrets_dir), MNT_DETACH | UMOUNT_NOFOLLOW)
+        for number, spec in enumerate(specs):
+            id = spec.id or os.path.basename(spec.target)
             value = await self._stage.build.client.get_secret(id)
             if value is not None:
-                self._add_secret(one, id, value, place / str(number), ready)
-            elif one.required:
+                self._add_secret(spec, id, value, secrets_dir / str(number), prepared)
+            elif spec.required:
                 raise InvalidArgument(f"secret {id}: not found: give it to the build with --secret id={id},src=FILE")
 
-    def _add_secret(self, one: RunMount, id: str, value: bytes, path: Path, ready: PreparedMounts) -> None:
-        if one.env is not None:
+    def _add_secret(self, spec: RunMount, id: str, value: bytes, path: Path, prepared: PreparedMounts) -> None:
+        if spec.env is not None:
             if b"\0" in value:
                 raise InvalidArgument(f"secret {id}: it holds a NUL byte, which no environment variable can hold")
-            ready.env.append(f"{one.env or id}={value.decode('utf-8', 'surrogateescape')}")
-            if not one.target:
+            prepared.env.append(f"{spec.env or id}={value.decode('utf-8', 'surrogateescape')}")
+            if not spec.target:
                 return
         path.write_bytes(value)
-        os.chown(path, int(one.uid or 0), int(one.gid or 0))
-        path.chmod(int(one.mode or "400", 8))
-        target = one.target or f"/run/secrets/{os.path.basename(id)}"
-        ready.mounts.append(_oci_bind_mount(str(path), target, read_only=True))
-        ready.targets.append((target, False))
+        os.chown(path, int(spec.uid or 0), int(spec.gid or 0))
+        path.chmod(int(spec.mode or "400", 8))
+        target = spec.target or f"/run/secrets/{os.path.basename(id)}"
+        prepared.mounts.append(_oci_bind_mount(str(path), target, read_only=True))
+        prepared.targets.append((target, False))
 
-    async def _add_ssh_agents(self, folder: Path, stack: AsyncExitStack, ready: PreparedMounts) -> None:
+    async def _add_ssh_agents(self, work_dir: Path, stack: AsyncExitStack, prepared: PreparedMounts) -> None:
         """Mount the SSH agent sockets. SSH_AUTH_SOCK points to the first, unless the Dockerfile sets it."""
-        client, wanted = self._stage.build.client, [one for one in self._mounts if one.kind == "ssh"]
-        for number, one in enumerate(wanted):
-            id, target = one.id or "default", one.target or f"/run/buildkit/ssh_agent.{number}"
+        client, specs = self._stage.build.client, [spec for spec in self._mounts if spec.kind == "ssh"]
+        for number, spec in enumerate(specs):
+            id, target = spec.id or "default", spec.target or f"/run/buildkit/ssh_agent.{number}"
             if await client.has_ssh_agent(id):
-                path, owner = folder / f"agent-{number}", (int(one.uid or 0), int(one.gid or 0))
-                await stack.enter_async_context(serve_ssh_agent(client, id, path, owner, int(one.mode or "600", 8)))
-                ready.mounts.append(_oci_bind_mount(str(path), target, read_only=True))
-                ready.targets.append((target, False))
+                path, owner = work_dir / f"agent-{number}", (int(spec.uid or 0), int(spec.gid or 0))
+                await stack.enter_async_context(serve_ssh_agent(client, id, path, owner, int(spec.mode or "600", 8)))
+                prepared.mounts.append(_oci_bind_mount(str(path), target, read_only=True))
+                prepared.targets.append((target, False))
                 if not number and "SSH_AUTH_SOCK" not in self._stage.state.variables():
-                    ready.env.append(f"SSH_AUTH_SOCK={target}")
-            elif one.required:
+                    prepared.env.append(f"SSH_AUTH_SOCK={target}")
+            elif spec.required:
                 raise InvalidArgument(f"the client offers no SSH agent {id!r}: give it to the build with --ssh {id}")
 
 
-def _add_tmpfs(one: RunMount, ready: PreparedMounts) -> None:
-    if one.size and not re.fullmatch(r"\d+[kmgKMG]?[bB]?", one.size):
-        raise InvalidArgument(f"invalid value for size: {one.size!r}: write it as 64m or in bytes")
-    size = [f"size={one.size.rstrip('bB')}"] if one.size else []
+def _add_tmpfs(spec: RunMount, prepared: PreparedMounts) -> None:
+    if spec.size and not re.fullmatch(r"\d+[kmgKMG]?[bB]?", spec.size):
+        raise InvalidArgument(f"invalid value for size: {spec.size!r}: write it as 64m or in bytes")
+    size = [f"size={spec.size.rstrip('bB')}"] if spec.size else []
     options = ["nosuid", "nodev", "noexec", "mode=1777", *size]
-    ready.mounts.append({"destination": one.target, "type": "tmpfs", "source": "tmpfs", "options": options})
-    ready.targets.append((one.target, True))
+    prepared.mounts.append({"destination": spec.target, "type": "tmpfs", "source": "tmpfs", "options": options})
+    prepared.targets.append((spec.target, True))
 
 
-def _expand_mount(stage: StageRunner, one: RunMount) -> RunMount:
+def _expand_mount(stage: StageRunner, spec: RunMount) -> RunMount:
     state = stage.state
-    texts = {name: state.expand(getattr(one, name)) for name in ("source", "id", "mode", "uid", "gid", "size")}
-    has_own = one.kind in ("secret", "ssh")  # these kinds have a default target
-    target = "" if has_own and not one.target else state.resolve_path(state.expand(one.target)).rstrip("/")
-    if not target and not has_own:
-        raise InvalidArgument(f"invalid mount target {one.target or '/'!r}: it is the root itself")
+    texts = {name: state.expand(getattr(spec, name)) for name in ("source", "id", "mode", "uid", "gid", "size")}
+    has_default = spec.kind in ("secret", "ssh")  # these kinds have a default target
+    target = "" if has_default and not spec.target else state.resolve_path(state.expand(spec.target)).rstrip("/")
+    if not target and not has_default:
+        raise InvalidArgument(f"invalid mount target {spec.target or '/'!r}: it is the root itself")
     for name in ("uid", "gid"):
         if texts[name] and not texts[name].isdigit():
             raise InvalidArgument(f"invalid value for {name}: {texts[name]!r} is no number")
     if set(texts["mode"]) - set("01234567"):
         raise InvalidArgument(f"invalid value for mode: {texts['mode']!r} is not octal")
-    return msgspec.structs.replace(one, target=target, **texts)
+    return msgspec.structs.replace(spec, target=target, **texts)
 
 
 def _oci_bind_mount(source: str, target: str, *, read_only: bool) -> dict[str, Any]:

@@ -36,96 +36,96 @@ class _Script(msgspec.Struct, frozen=True):
     body: bytes = b""
 
 
-async def run_command(stage: StageRunner, running: StepReporter, one: ins.Run) -> None:
+async def run_command(stage: StageRunner, reporter: StepReporter, instr: ins.Run) -> None:
     state, build = stage.state, stage.build
-    script = _make_script(stage, one)
-    mounts = RunMounts(stage, one.mounts)
-    network = one.network or build.request.network
+    script = _make_script(stage, instr)
+    mounts = RunMounts(stage, instr.mounts)
+    network = instr.network or build.request.network
     env = [*state.config.env, *state.build_args()]
-    wish = [
+    inputs = [
         script.words, script.body.decode("utf-8", "surrogateescape"), env, state.config.working_dir, state.config.user,
-        network, list(build.request.extra_hosts), await mounts.cache_key_parts(running),
+        network, list(build.request.extra_hosts), await mounts.cache_key_parts(reporter),
     ]  # fmt: skip
     text = " ".join([*_history_args(state.build_args()), *script.words])
 
-    with RunRecorder(stage, running, script.words, network) as trace:
+    with RunRecorder(stage, reporter, script.words, network) as recorder:
 
-        async def execute(adopt: Callable[[Path | None], Snapshot]) -> Snapshot:
-            async with build.tools.bench.open(stage.stack, runs=True) as bench:
-                code = await _execute(stage, running, trace, script, mounts, network, bench)
-                await bench.unmount()
+        async def execute(commit: Callable[[Path | None], Snapshot]) -> Snapshot:
+            async with build.tools.bench.open(stage.stack, runs=True) as overlay:
+                code = await _execute(stage, reporter, recorder, script, mounts, network, overlay)
+                await overlay.unmount()
                 if code:
-                    await trace.keep_container(code, bench.upper)
-                    words = " ".join(script.words)
-                    raise BuildFailed(f"The command '{words}' returned a non-zero code: {code}", code)
-                return adopt(bench.upper if any(bench.upper.iterdir()) else None)
+                    await recorder.keep_container(code, overlay.upper)
+                    command = " ".join(script.words)
+                    raise BuildFailed(f"The command '{command}' returned a non-zero code: {code}", code)
+                return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-        await stage.run_with_cache(running, cache_key("run", stage.identity, wish), text, execute)
-        await trace.keep_container(0)
+        await stage.run_with_cache(reporter, cache_key("run", stage.identity, inputs), text, execute)
+        await recorder.keep_container(0)
 
 
 async def _execute(
     stage: StageRunner,
-    running: StepReporter,
-    trace: RunRecorder,
+    reporter: StepReporter,
+    recorder: RunRecorder,
     script: _Script,
     mounts: RunMounts,
     network: str,
-    bench: StepOverlay,
+    overlay: StepOverlay,
 ) -> int:
     """Run the command and return its exit code."""
     build, config = stage.build, stage.state.config
     async with AsyncExitStack() as stack:
-        ready = await mounts.prepare(bench.directory, running, stack)
-        _add_script(script, bench.directory, ready)
-        if not _exists_in_root(bench.root, config.working_dir):
-            await build.helpers.run("folder", root=str(bench.root), target=config.working_dir, owner="")
-        made = await _create_mount_points(stage, bench, ready)
+        prepared = await mounts.prepare(overlay.directory, reporter, stack)
+        _add_script(script, overlay.directory, prepared)
+        if not _exists_in_root(overlay.root, config.working_dir):
+            await build.helpers.run("folder", root=str(overlay.root), target=config.working_dir, owner="")
+        created = await _create_mount_points(stage, overlay, prepared)
         namespace, files = await stack.enter_async_context(build.sandboxes.acquire(network))
         command = RunCommand(
             args=script.words,
-            env=_environment(stage, ready),
+            env=_environment(stage, prepared),
             cwd=config.working_dir or "/",
             user=config.user,
             hostname=HOSTNAME,
             host=build_host_config(build.request.resources, build.request.shm_size),
-            mounts=[*files, *ready.mounts],
+            mounts=[*files, *prepared.mounts],
             network=namespace,
         )
-        async with bench.id_mapped(build.tools.containers.users):
-            trace.start()
-            code = await build.tools.containers.run(command, bench.root, trace.write_output)
-        if made:
-            await build.helpers.run("unstub", root=str(bench.root), made=made)
+        async with overlay.id_mapped(build.tools.containers.users):
+            recorder.start()
+            code = await build.tools.containers.run(command, overlay.root, recorder.write_output)
+        if created:
+            await build.helpers.run("unstub", root=str(overlay.root), made=created)
     return code
 
 
-async def _create_mount_points(stage: StageRunner, bench: StepOverlay, ready: PreparedMounts) -> list[str]:
+async def _create_mount_points(stage: StageRunner, overlay: StepOverlay, prepared: PreparedMounts) -> list[str]:
     """Create the mount points that the root file system lacks, and return their paths."""
-    targets = [target for target in ready.targets if not target[0].startswith(("/dev/", "/proc/", "/sys/"))]
+    targets = [target for target in prepared.targets if not target[0].startswith(("/dev/", "/proc/", "/sys/"))]
     if not targets:
         return []
-    made: list[str] = await stage.build.helpers.run("stubs", root=str(bench.root), targets=targets)
-    return made
+    created: list[str] = await stage.build.helpers.run("stubs", root=str(overlay.root), targets=targets)
+    return created
 
 
 def _exists_in_root(root: Path, path: str) -> bool:
     """Return whether the path exists. A base image may lack its working directory, which is then created, as in Docker."""
-    top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    root_fd = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        os.close(open_in_root(top, path.strip("/") or ".", os.O_PATH))
+        os.close(open_in_root(root_fd, path.strip("/") or ".", os.O_PATH))
     except OSError:
         return False
     finally:
-        os.close(top)
+        os.close(root_fd)
     return True
 
 
-def _environment(stage: StageRunner, ready: PreparedMounts) -> list[str]:
+def _environment(stage: StageRunner, prepared: PreparedMounts) -> list[str]:
     state = stage.state
-    found = dict(text.partition("=")[::2] for text in state.proxy_env())
-    found |= state.variables() | dict(text.partition("=")[::2] for text in ready.env)
-    return [f"{name}={value}" for name, value in found.items()]
+    env = dict(text.partition("=")[::2] for text in state.proxy_env())
+    env |= state.variables() | dict(text.partition("=")[::2] for text in prepared.env)
+    return [f"{name}={value}" for name, value in env.items()]
 
 
 def _history_args(args: list[str]) -> list[str]:
@@ -133,24 +133,26 @@ def _history_args(args: list[str]) -> list[str]:
     return [f"|{len(args)}", *args] if args else []
 
 
-def _make_script(stage: StageRunner, one: ins.Run) -> _Script:
+def _make_script(stage: StageRunner, instr: ins.Run) -> _Script:
     """Build the command. A lone heredoc is the script itself; otherwise the line and its heredocs go to the shell verbatim."""
-    if not one.heredocs:
-        return _Script(stage.state.command_argv(one.command))
-    line = one.command.words[0]
-    first = one.heredocs[0]
+    if not instr.heredocs:
+        return _Script(stage.state.command_argv(instr.command))
+    line = instr.command.words[0]
+    first = instr.heredocs[0]
     if parse_heredoc_marker(line) and len(split_words(line, stage.state.escape)) == 1:
         if first.data.lstrip("\t" if first.chomp else "").startswith("#!"):
             return _Script([f"{_SCRIPT_DIR}/{first.name}"], first.content.encode("utf-8", "surrogateescape"))
         return _Script([*stage.state.shell(), first.content])
-    whole = "\n".join([line, *(document.data + document.name for document in one.heredocs)])
-    return _Script([*stage.state.shell(), whole])
+    script = "\n".join([line, *(heredoc.data + heredoc.name for heredoc in instr.heredocs)])
+    return _Script([*stage.state.shell(), script])
 
 
-def _add_script(script: _Script, folder: Path, ready: PreparedMounts) -> None:
+def _add_script(script: _Script, work_dir: Path, prepared: PreparedMounts) -> None:
     if script.body:
-        path = folder / "script"
+        path = work_dir / "script"
         path.write_bytes(script.body)
         path.chmod(0o755)
         options = ["rbind", "rprivate", "ro"]
-        ready.mounts.append({"destination": script.words[0], "type": "bind", "source": str(path), "options": options})
+        prepared.mounts.append(
+            {"destination": script.words[0], "type": "bind", "source": str(path), "options": options}
+        )

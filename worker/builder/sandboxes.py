@@ -45,7 +45,7 @@ class SandboxPool:
         sandbox = idle.pop() if idle else await self._create_sandbox("bridge" if mode in ("", "default") else mode)
         yield (
             netns_path(sandbox),
-            [one for one in sandbox_file_mounts(sandbox) if one["destination"] != "/etc/hostname"],
+            [mount for mount in sandbox_file_mounts(sandbox) if mount["destination"] != "/etc/hostname"],
         )
         idle.append(sandbox)
 

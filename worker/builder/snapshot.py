@@ -46,18 +46,18 @@ class LayerStack(msgspec.Struct, frozen=True):
     snapshots: tuple[str, ...] = ()
 
 
-def sync_filesystem(folder: Path) -> None:
-    """Flush the file system that holds `folder` to disk. Blocks, so call it in a thread."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+def sync_filesystem(directory: Path) -> None:
+    """Flush the file system that holds `directory` to disk. Blocks, so call it in a thread."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         syncfs(descriptor)
     finally:
         os.close(descriptor)
 
 
-def copy_owner_and_mode(folder: Path, model: Path | None) -> None:
-    """Give a new root directory the owner and mode of `model`, the root of the layer below."""
-    if model is not None:
-        status = model.stat()
-        os.chown(folder, status.st_uid, status.st_gid)
-        os.chmod(folder, stat.S_IMODE(status.st_mode))
+def copy_owner_and_mode(directory: Path, source: Path | None) -> None:
+    """Give a new root directory the owner and mode of `source`, the root of the layer below."""
+    if source is not None:
+        status = source.stat()
+        os.chown(directory, status.st_uid, status.st_gid)
+        os.chmod(directory, stat.S_IMODE(status.st_mode))

@@ -41,12 +41,12 @@ class SnapshotStore:
 
     def load(self) -> None:
         """Read the records, skipping any that a power loss may have torn. Must run before image garbage collection."""
-        found = {}
+        loaded = {}
         for record in self._layout.snapshots.glob("*/snapshot.json"):
             snapshot = msgspec.json.decode(record.read_bytes(), type=Snapshot)
             if snapshot.boot in ("", self.boot_id):
-                found[snapshot.id] = snapshot
-        for snapshot in sorted(found.values(), key=lambda one: one.created_at):
+                loaded[snapshot.id] = snapshot
+        for snapshot in sorted(loaded.values(), key=lambda item: item.created_at):
             self._by_id[snapshot.id] = snapshot
             self._by_key[snapshot.key] = snapshot.id
             if snapshot.boot:
@@ -54,20 +54,22 @@ class SnapshotStore:
 
     def start_up(self) -> None:
         """Evict incomplete snapshots and their descendants, and recreate the links. Must run after the image store has started."""
-        for snapshot in sorted(self._by_id.values(), key=lambda one: one.created_at):
+        for snapshot in sorted(self._by_id.values(), key=lambda item: item.created_at):
             if not self._is_intact(snapshot):
                 self.evict(snapshot.id)
             elif snapshot.link:
                 self._link(snapshot)
-        for folder in self._layout.snapshots.iterdir():
-            if folder.name not in self._by_id:
-                folder.rename(self._layout.trash_path())
+        for directory in self._layout.snapshots.iterdir():
+            if directory.name not in self._by_id:
+                directory.rename(self._layout.trash_path())
 
     def _is_intact(self, snapshot: Snapshot) -> bool:
-        below = snapshot.parent in self._by_id if snapshot.parent else all(one in self._layers for one in snapshot.base)
+        has_base = (
+            snapshot.parent in self._by_id if snapshot.parent else all(chain in self._layers for chain in snapshot.base)
+        )
         if snapshot.link:
-            return below and self._layout.diff_dir(snapshot.id).is_dir()
-        return below and (not snapshot.chain or snapshot.chain in self._layers)
+            return has_base and self._layout.diff_dir(snapshot.id).is_dir()
+        return has_base and (not snapshot.chain or snapshot.chain in self._layers)
 
     def __iter__(self) -> Iterator[Snapshot]:
         return iter(tuple(self._by_id.values()))
@@ -100,10 +102,10 @@ class SnapshotStore:
 
     def record_hit(self, snapshot: Snapshot) -> Snapshot:
         """Record a cache hit. It is persisted by the next `flush()`."""
-        found = msgspec.structs.replace(self._by_id[snapshot.id], used_at=_now(), uses=snapshot.uses + 1)
-        self._by_id[snapshot.id] = found
+        updated = msgspec.structs.replace(self._by_id[snapshot.id], used_at=_now(), uses=snapshot.uses + 1)
+        self._by_id[snapshot.id] = updated
         self._dirty.add(snapshot.id)
-        return found
+        return updated
 
     def commit(self, upper: Path | None, key: str, stack: LayerStack, description: str) -> Snapshot:
         """Store a step's changes on top of `stack` by renaming `upper` into the cache. None means no changes."""
@@ -169,13 +171,13 @@ class SnapshotStore:
         """Return the short link names of the lower directories to mount, topmost first."""
         names = [self._layers.get(chain).link for chain in stack.base]
         changed = (self._by_id[id] for id in stack.snapshots if not self._by_id[id].is_empty)
-        names.extend(one.link or self._layers.get(one.chain).link for one in changed)
+        names.extend(snapshot.link or self._layers.get(snapshot.chain).link for snapshot in changed)
         return names[::-1]
 
     def chains_to_mount(self, stack: LayerStack) -> list[str]:
         """Return the chain ids of the image layers that mounting the stack requires."""
-        own = (self._by_id[id] for id in stack.snapshots)
-        return [*stack.base, *(one.chain for one in own if one.chain and not one.link)]
+        snapshots = (self._by_id[id] for id in stack.snapshots)
+        return [*stack.base, *(snapshot.chain for snapshot in snapshots if snapshot.chain and not snapshot.link)]
 
     def top_dir(self, stack: LayerStack) -> Path | None:
         """Return the topmost directory, which sets the root's owner and mode, or None if empty. Valid while its layer is mounted."""
@@ -193,9 +195,11 @@ class SnapshotStore:
         if self.has_unsynced():
             await asyncio.to_thread(sync_filesystem, self._layout.snapshots)
         for id in pending:
-            if (found := self._by_id.get(id)) is not None:
-                self._by_id[id] = found = msgspec.structs.replace(found, boot="", size=sizes.get(id, found.size))
-                self._write(found, durable=False)
+            if (snapshot := self._by_id.get(id)) is not None:
+                self._by_id[id] = snapshot = msgspec.structs.replace(
+                    snapshot, boot="", size=sizes.get(id, snapshot.size)
+                )
+                self._write(snapshot, durable=False)
             self._dirty.discard(id)
 
     def evict(self, id: str) -> Path | None:
@@ -205,11 +209,11 @@ class SnapshotStore:
         if self._by_key.get(snapshot.key) == id:
             del self._by_key[snapshot.key]
         self._unlink(snapshot)
-        folder, grave = self._layout.snapshot_dir(id), self._layout.trash_path()
-        if not folder.exists():
+        directory, trash = self._layout.snapshot_dir(id), self._layout.trash_path()
+        if not directory.exists():
             return None
-        os.rename(folder, grave)
-        return grave
+        os.rename(directory, trash)
+        return trash
 
     def parent_ids(self) -> set[str]:
         return {snapshot.parent for snapshot in self._by_id.values()}

@@ -16,29 +16,29 @@ async def serve_ssh_agent(
     client: BuildClient, id: str, path: Path, owner: tuple[int, int], mode: int
 ) -> AsyncIterator[None]:
     """Listen on `path` during the block and forward each connection to the client's agent `id`."""
-    talks: set[asyncio.Task[None]] = set()
+    tasks: set[asyncio.Task[None]] = set()
 
     async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        talks.add(task)
+        tasks.add(task)
         try:
             await client.forward_ssh_agent(id, reader, writer)
         finally:
-            talks.discard(task)
+            tasks.discard(task)
             writer.close()
 
-    folder = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    dir_fd = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:  # bind through the descriptor, since socket paths are limited to 107 bytes
-        server = await asyncio.start_unix_server(handle_connection, f"/proc/self/fd/{folder}/{path.name}")
+        server = await asyncio.start_unix_server(handle_connection, f"/proc/self/fd/{dir_fd}/{path.name}")
     finally:
-        os.close(folder)
+        os.close(dir_fd)
     try:
         os.chown(path, *owner)
         path.chmod(mode)
         yield
     finally:
         server.close()
-        for task in talks:
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*talks, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)

@@ -50,13 +50,13 @@ class StageRunner:
 
     async def run(self) -> StageResult:
         reporter = self.build.reporter
-        async with reporter.track_step(reporter.step_at(self.stage, 0)) as running:
+        async with reporter.track_step(reporter.step_at(self.stage, 0)) as step_reporter:
             with _annotate_errors(self.stage.start):
-                await self._run_from(running)
-            running.result = self.identity.removeprefix("sha256:")[:12]
+                await self._run_from(step_reporter)
+            step_reporter.result = self.identity.removeprefix("sha256:")[:12]
         await self._run_triggers(reporter.step_at(self.stage, 0))
-        for position, one in enumerate(self.stage.instructions, 1):
-            await self._run_step(reporter.step_at(self.stage, position), one)
+        for position, instr in enumerate(self.stage.instructions, 1):
+            await self._run_step(reporter.step_at(self.stage, position), instr)
         return self.result()
 
     def result(self) -> StageResult:
@@ -71,13 +71,13 @@ class StageRunner:
             unchanged="" if self._history else base.unchanged,
         )
 
-    async def _run_from(self, running: StepReporter) -> None:
-        self._base_result = base = await self._resolve_base(running)
+    async def _run_from(self, reporter: StepReporter) -> None:
+        self._base_result = base = await self._resolve_base(reporter)
         self.stack, self.identity = base.stack, base.identity
         self.state.inherit_from(base.image, base.args)
-        await self._cache_from.start(self.build, base, running)
+        await self._cache_from.start(self.build, base, reporter)
 
-    async def _resolve_base(self, running: StepReporter) -> StageResult:
+    async def _resolve_base(self, reporter: StepReporter) -> StageResult:
         base, platform = self.stage.base, self.stage.platform or self.build.request.platform
         if isinstance(base, int):
             return await self.build.wait_for_stage(base)
@@ -85,16 +85,16 @@ class StageRunner:
         if isinstance(named, BuildContext):
             raise InvalidArgument(f"a folder cannot be built from: use FROM scratch and COPY --from={base}")
         if base == SCRATCH and named is None:
-            made_for = platforms.parse_platform(platform) if platform else platforms.host_platform()
+            target = platforms.parse_platform(platform) if platform else platforms.host_platform()
             image = ImageConfig(
-                os=made_for.os, architecture=made_for.architecture, variant=made_for.variant, rootfs=RootFS(),
+                os=target.os, architecture=target.architecture, variant=target.variant, rootfs=RootFS(),
                 config=ContainerConfig(working_dir="/"),
             )  # fmt: skip
             return StageResult(image=image, stack=LayerStack(), identity=SCRATCH)
-        found = await self.build.bases.resolve(_image_reference(named or base), platform, running)
-        identity = found.chains[-1] if found.chains else SCRATCH
+        stored = await self.build.bases.resolve(_image_reference(named or base), platform, reporter)
+        identity = stored.chains[-1] if stored.chains else SCRATCH
         return StageResult(
-            image=found.config, stack=LayerStack(tuple(found.chains)), identity=identity, unchanged=found.id
+            image=stored.config, stack=LayerStack(tuple(stored.chains)), identity=identity, unchanged=stored.id
         )
 
     async def _run_triggers(self, after: BuildStep) -> None:
@@ -106,14 +106,14 @@ class StageRunner:
         for text in texts:
             _, lines = split_lines(text)
             for line in lines:
-                one = parse_line(line, "\\")
+                instr = parse_line(line, "\\")
                 numbers = [
                     find_stage_number(self.build.plan.every, name, self.stage.number)
-                    for name, _ in from_references([one])
+                    for name, _ in from_references([instr])
                 ]
                 self._start_missing_stages([number for number in numbers if number is not None], after)
-                after = reporter.unplanned_step(one.text, after=after, runs=isinstance(one, ins.Run))
-                await self._run_step(after, one)
+                after = reporter.unplanned_step(instr.text, after=after, runs=isinstance(instr, ins.Run))
+                await self._run_step(after, instr)
 
     def _start_missing_stages(self, numbers: Iterable[int], after: BuildStep) -> None:
         """Start the stages that only a trigger reads from, which the plan could not foresee."""
@@ -124,33 +124,33 @@ class StageRunner:
                 self.build.reporter.add_stage(stage, after)
                 self._start_stage(stage)
 
-    async def _run_step(self, step: BuildStep, one: Instruction) -> None:
-        async with self.build.reporter.track_step(step) as running:
-            with _annotate_errors(one):
-                await self._run_instruction(running, one)
-            running.result = cache_key("shown", self.identity, self._config_digest())[:12]
+    async def _run_step(self, step: BuildStep, instr: Instruction) -> None:
+        async with self.build.reporter.track_step(step) as reporter:
+            with _annotate_errors(instr):
+                await self._run_instruction(reporter, instr)
+            reporter.result = cache_key("shown", self.identity, self._config_digest())[:12]
 
-    async def _run_instruction(self, running: StepReporter, one: Instruction) -> None:
-        if isinstance(one, ins.Run):
-            await runstep.run_command(self, running, one)
-        elif isinstance(one, ins.Copy):
-            await copystep.run_copy(self, running, one)
-        elif isinstance(one, ins.Workdir):
-            await copystep.run_workdir(self, running, one)
+    async def _run_instruction(self, reporter: StepReporter, instr: Instruction) -> None:
+        if isinstance(instr, ins.Run):
+            await runstep.run_command(self, reporter, instr)
+        elif isinstance(instr, ins.Copy):
+            await copystep.run_copy(self, reporter, instr)
+        elif isinstance(instr, ins.Workdir):
+            await copystep.run_workdir(self, reporter, instr)
         else:
-            text = self.state.apply(one)
-            self._report_if_seen(running, text)
+            text = self.state.apply(instr)
+            self._report_if_seen(reporter, text)
             for warning in self.state.warnings:
-                self.build.reporter.warn(warning, one.line)
+                self.build.reporter.warn(warning, instr.line)
             self.append_history(text, None)
 
-    def _report_if_seen(self, running: StepReporter, text: str) -> None:
+    def _report_if_seen(self, reporter: StepReporter, text: str) -> None:
         """Report a config-only step as cached if it was seen before. It needs no cache, but users expect the label."""
-        known, key = self.build.tools.digests, cache_key("config", self.identity, text, self._config_digest())
+        cache, key = self.build.tools.digests, cache_key("config", self.identity, text, self._config_digest())
         chain = self._cache_from.match_step(text)
-        if self._can_use_cache(chain) and (key in known or chain is not None):
-            running.report_cached()
-        known[key] = {}
+        if self._can_use_cache(chain) and (key in cache or chain is not None):
+            reporter.report_cached()
+        cache[key] = {}
 
     def _config_digest(self) -> str:
         """Return the config's digest. It is memoized because encoding it at every step takes a tenth of a fully cached build."""
@@ -168,18 +168,18 @@ class StageRunner:
             self.stack = LayerStack(self.stack.base, (*self.stack.snapshots, snapshot.id))
             self.identity = snapshot.id
 
-    async def run_with_cache(self, running: StepReporter, key: str, text: str, work: StepExecutor) -> None:
-        """Apply a step's result, taken from the cache, from a --cache-from image, or by calling `work`."""
+    async def run_with_cache(self, reporter: StepReporter, key: str, text: str, execute: StepExecutor) -> None:
+        """Apply a step's result, taken from the cache, from a --cache-from image, or by calling `execute`."""
         tools = self.build.tools
         async with tools.steps[key]:
-            if (found := self._find_cached(key, text)) is not None:
-                self.build.pin_snapshot(found)
-                running.report_cached()
+            if (snapshot := self._find_cached(key, text)) is not None:
+                self.build.pin_snapshot(snapshot)
+                reporter.report_cached()
             else:
-                found = await work(
+                snapshot = await execute(
                     lambda upper: self.build.pin_snapshot(tools.snapshots.commit(upper, key, self.stack, text))
                 )
-        self.append_history(text, found)
+        self.append_history(text, snapshot)
 
     def _can_use_cache(self, chain: str | None) -> bool:
         """Return whether the local cache may be used for a step. `chain` is the step's match in a --cache-from image."""
@@ -189,8 +189,8 @@ class StageRunner:
         chain, snapshots = self._cache_from.match_step(text), self.build.tools.snapshots
         if not self._can_use_cache(chain):
             return None
-        if found := snapshots.find(key):
-            return snapshots.record_hit(found)
+        if snapshot := snapshots.find(key):
+            return snapshots.record_hit(snapshot)
         if chain is None:
             return None
         return (
@@ -206,21 +206,21 @@ def _image_reference(text: str) -> str:
 
 
 @contextmanager
-def _annotate_errors(one: Instruction) -> Iterator[None]:
+def _annotate_errors(instr: Instruction) -> Iterator[None]:
     """Prefix errors with the instruction and its line. BuildFailed is left alone, since it already quotes the command."""
     try:
         yield
     except ShoalError as error:
         if not isinstance(error, BuildFailed):
-            line = f"line {one.line} of the Dockerfile, " if one.line else ""
-            error.message = f"{line}{one.text.split()[0]}: {error.message}"
+            line = f"line {instr.line} of the Dockerfile, " if instr.line else ""
+            error.message = f"{line}{instr.text.split()[0]}: {error.message}"
         raise
 
 
-async def run_stages(build: Build, keep: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
+async def run_stages(build: Build, save_image: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
     """Run all stages concurrently, each waiting for those it reads from. Raises the error of the first stage that fails.
 
-    `keep` creates an image from a non-target stage, if the request sets `every_stage`.
+    `save_image` creates an image from a non-target stage, if the request sets `every_stage`.
     """
     try:
         async with asyncio.TaskGroup() as group:
@@ -229,28 +229,30 @@ async def run_stages(build: Build, keep: Callable[[Stage], Coroutine[Any, Any, N
                 run = StageRunner(build, stage, start).run()
                 if stage.number in build.plan.spare:
                     build.stages[stage.number] = asyncio.create_task(run, name=f"spare stage {stage.label}")
-                    group.create_task(_try_unneeded_stage(build, stage, keep))
+                    group.create_task(_try_unneeded_stage(build, stage, save_image))
                     return
                 build.stages[stage.number] = group.create_task(run, name=f"stage {stage.label}")
                 if build.request.every_stage and stage.number != build.plan.target.number:
-                    group.create_task(keep(stage))
+                    group.create_task(save_image(stage))
 
             for stage in build.plan.stages:
                 start(stage)
-    except BaseExceptionGroup as failed:
-        raise _root_cause(failed) from None
+    except BaseExceptionGroup as errors:
+        raise _root_cause(errors) from None
 
 
-async def _try_unneeded_stage(build: Build, stage: Stage, keep: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
+async def _try_unneeded_stage(
+    build: Build, stage: Stage, save_image: Callable[[Stage], Coroutine[Any, Any, None]]
+) -> None:
     """Save an unneeded stage's image, tolerating failure. Earlier releases skipped such stages, so those builds succeeded."""
     try:
-        await keep(stage)
+        await save_image(stage)
     except ShoalError:
         build.reporter.report_stage_image(stage, "")
     finally:
         build.stages[stage.number].cancel()
 
 
-def _root_cause(failed: BaseExceptionGroup[BaseException]) -> BaseException:
+def _root_cause(errors: BaseExceptionGroup[BaseException]) -> BaseException:
     """Return the first ShoalError, so that a stage's own error wins over that of a stage waiting for it."""
-    return next((one for one in failed.exceptions if isinstance(one, ShoalError)), failed.exceptions[0])
+    return next((error for error in errors.exceptions if isinstance(error, ShoalError)), errors.exceptions[0])

@@ -36,7 +36,7 @@ _KEY_VALUE_WARNING = "LegacyKeyValueFormat: the value of {0} begins with '=': wr
 
 
 class StageState:
-    """Holds the stage's current image `config`. `given` is the request's build arguments, and `outer` the global ARGs."""
+    """Holds the stage's current image `config` and its ARGs."""
 
     def __init__(
         self, config: ContainerConfig, given: Mapping[str, str | None], outer: Mapping[str, str], escape: str
@@ -83,24 +83,24 @@ class StageState:
 
     def proxy_env(self) -> list[str]:
         """Return the request's proxy variables in lowercase and uppercase. Every RUN gets them, but no cache key includes them."""
-        taken = {name.lower() for name in self.variables()}
-        found = {
+        defined = {name.lower() for name in self.variables()}
+        proxies = {
             name: self._request_args.get(name) or self._request_args.get(name.swapcase()) for name in sorted(PROXY_ARGS)
         }
-        return [f"{name}={value}" for name, value in found.items() if value and name.lower() not in taken]
+        return [f"{name}={value}" for name, value in proxies.items() if value and name.lower() not in defined]
 
     def resolve_path(self, text: str) -> str:
         """Resolve a path against the working directory and normalize it. A trailing "/" or "/." is kept as "/"."""
         joined = posixpath.normpath(posixpath.join(self.config.working_dir or "/", text))
         joined = "/" + joined.lstrip("/")
-        folder = text.endswith(("/", "/.")) or text in (".", "")
-        return joined + "/" if folder and joined != "/" else joined
+        is_dir = text.endswith(("/", "/.")) or text in (".", "")
+        return joined + "/" if is_dir and joined != "/" else joined
 
-    def apply(self, one: Instruction) -> str:
+    def apply(self, instr: Instruction) -> str:
         """Apply one instruction to the config and return its history line. Raises InvalidArgument."""
         self.warnings = []
-        handler = getattr(self, f"_{type(one).__name__.lower()}")
-        text: str = handler(one)
+        handler = getattr(self, f"_{type(instr).__name__.lower()}")
+        text: str = handler(instr)
         if len(msgspec.json.encode(self.config)) > MAX_IMAGE_CONFIG_SIZE:
             raise InvalidArgument(f"the image's configuration has more than {MAX_IMAGE_CONFIG_SIZE >> 20} MB")
         return text
@@ -111,96 +111,98 @@ class StageState:
     def _nop_history(self, text: str) -> str:
         return f"{' '.join(self.shell())} #(nop)  {text}"
 
-    def _arg(self, one: ins.Arg) -> str:
-        shown = []
-        for name, default in one.pairs:
+    def _arg(self, instr: ins.Arg) -> str:
+        declared = []
+        for name, default in instr.pairs:
             value = self._request_args.get(name)
             if value is None:
                 value = self._global_args.get(name) if default is None else self.expand(default)
             if value is not None:
                 self.args[name] = value
-            shown.append(name if default is None else f"{name}={default}")
-        return self._nop_history(f"ARG {' '.join(shown)}")
+            declared.append(name if default is None else f"{name}={default}")
+        return self._nop_history(f"ARG {' '.join(declared)}")
 
-    def _env(self, one: ins.Env) -> str:
+    def _env(self, instr: ins.Env) -> str:
         variables = self.variables()  # pairs on the same line do not see each other
         expand = self._expander.expand
-        pairs = [(expand(name, variables), expand(value, variables)) for name, value in one.pairs]
-        self.warnings = [_KEY_VALUE_WARNING.format(name) for name, value in one.pairs if value.startswith("= ")]
+        pairs = [(expand(name, variables), expand(value, variables)) for name, value in instr.pairs]
+        self.warnings = [_KEY_VALUE_WARNING.format(name) for name, value in instr.pairs if value.startswith("= ")]
         self._update_config(env=[f"{name}={value}" for name, value in {**self.environment(), **dict(pairs)}.items()])
         for name, _ in pairs:
             self.args.pop(name, None)
         return self._nop_history(f"ENV {' '.join(f'{name}={value}' for name, value in pairs)}")
 
-    def _label(self, one: ins.Label) -> str:
-        pairs = [(name, value) if one.literal else (self.expand(name), self.expand(value)) for name, value in one.pairs]
+    def _label(self, instr: ins.Label) -> str:
+        pairs = [
+            (name, value) if instr.literal else (self.expand(name), self.expand(value)) for name, value in instr.pairs
+        ]
         self._update_config(labels={**self.config.labels, **dict(pairs)})
         return self._nop_history(f"LABEL {' '.join(f'{name}={value}' for name, value in pairs)}")
 
-    def _workdir(self, one: ins.Workdir) -> str:
-        self._update_config(working_dir=self.resolve_path(self.expand(one.path)).rstrip("/") or "/")
+    def _workdir(self, instr: ins.Workdir) -> str:
+        self._update_config(working_dir=self.resolve_path(self.expand(instr.path)).rstrip("/") or "/")
         return f"{' '.join(self.shell())} #(nop) WORKDIR {self.config.working_dir}"
 
-    def _user(self, one: ins.User) -> str:
-        self._update_config(user=self.expand(one.user))
+    def _user(self, instr: ins.User) -> str:
+        self._update_config(user=self.expand(instr.user))
         return self._nop_history(f"USER {self.config.user}")
 
-    def _shell(self, one: ins.Shell) -> str:
-        self._update_config(shell=list(one.words))
-        return self._nop_history(f"SHELL [{' '.join(one.words)}]")
+    def _shell(self, instr: ins.Shell) -> str:
+        self._update_config(shell=list(instr.words))
+        return self._nop_history(f"SHELL [{' '.join(instr.words)}]")
 
-    def _cmd(self, one: ins.Cmd) -> str:
-        words = self.command_argv(one.command)
+    def _cmd(self, instr: ins.Cmd) -> str:
+        argv = self.command_argv(instr.command)
         self._command_set = True
-        self._update_config(cmd=words or None)
-        return self._nop_history(f"CMD {_format_argv(words)}")
+        self._update_config(cmd=argv or None)
+        return self._nop_history(f"CMD {_format_argv(argv)}")
 
-    def _entrypoint(self, one: ins.Entrypoint) -> str:
-        words = self.command_argv(one.command)
-        self._update_config(entrypoint=words or None)
+    def _entrypoint(self, instr: ins.Entrypoint) -> str:
+        argv = self.command_argv(instr.command)
+        self._update_config(entrypoint=argv or None)
         if not self._command_set:
             self._update_config(cmd=None)  # the base image's command was meant for its own entrypoint
-        return self._nop_history(f"ENTRYPOINT {_format_argv(words)}")
+        return self._nop_history(f"ENTRYPOINT {_format_argv(argv)}")
 
-    def _expose(self, one: ins.Expose) -> str:
-        words = expand_words(one.ports, self.variables(), self.escape)
+    def _expose(self, instr: ins.Expose) -> str:
+        words = expand_words(instr.ports, self.variables(), self.escape)
         self.warnings = [_EXPOSE_FORMAT_WARNING.format(word) for word in words if ":" in word]
         ports: dict[str, dict[str, Any]] = {port: {} for word in words for port in parse_exposed_ports(word)}
         self._update_config(exposed_ports={**self.config.exposed_ports, **ports})
         return self._nop_history(f"EXPOSE {' '.join(sorted(words))}")
 
-    def _volume(self, one: ins.Volume) -> str:
-        paths = [path for text in one.paths if (path := self.expand(text))]
+    def _volume(self, instr: ins.Volume) -> str:
+        paths = [path for text in instr.paths if (path := self.expand(text))]
         if not paths:
             raise InvalidArgument("VOLUME specified can not be an empty string")
         self._update_config(volumes={**(self.config.volumes or {}), **{path: {} for path in paths}})
         return self._nop_history(f"VOLUME [{' '.join(paths)}]")
 
-    def _stopsignal(self, one: ins.StopSignal) -> str:
-        signal = self.expand(one.signal)
+    def _stopsignal(self, instr: ins.StopSignal) -> str:
+        signal = self.expand(instr.signal)
         parse_signal(signal)
         self._update_config(stop_signal=signal)
         return self._nop_history(f"STOPSIGNAL {self.config.stop_signal}")
 
-    def _healthcheck(self, one: ins.Healthcheck) -> str:
-        if one.command is None:
+    def _healthcheck(self, instr: ins.Healthcheck) -> str:
+        if instr.command is None:
             health = HealthConfig(test=["NONE"])
         else:
-            kind = "CMD-SHELL" if one.command.shell else "CMD"
+            kind = "CMD-SHELL" if instr.command.shell else "CMD"
             health = HealthConfig(
-                test=[kind, *one.command.words], interval=one.interval, timeout=one.timeout, retries=one.retries,
-                start_period=one.start_period, start_interval=one.start_interval,
+                test=[kind, *instr.command.words], interval=instr.interval, timeout=instr.timeout, retries=instr.retries,
+                start_period=instr.start_period, start_interval=instr.start_interval,
             )  # fmt: skip
         self._update_config(healthcheck=health)
         return self._nop_history(f"HEALTHCHECK {_format_argv(health.test)}")
 
-    def _onbuild(self, one: ins.OnBuild) -> str:
-        self._update_config(on_build=[*(self.config.on_build or []), one.trigger])
-        return self._nop_history(f"ONBUILD {one.trigger}")
+    def _onbuild(self, instr: ins.OnBuild) -> str:
+        self._update_config(on_build=[*(self.config.on_build or []), instr.trigger])
+        return self._nop_history(f"ONBUILD {instr.trigger}")
 
-    def _maintainer(self, one: ins.Maintainer) -> str:
-        self.author = one.name
-        return self._nop_history(f"MAINTAINER {one.name}")
+    def _maintainer(self, instr: ins.Maintainer) -> str:
+        self.author = instr.name
+        return self._nop_history(f"MAINTAINER {instr.name}")
 
 
 def parse_exposed_ports(word: str) -> list[str]:
@@ -214,5 +216,5 @@ def parse_exposed_ports(word: str) -> list[str]:
     return [f"{port}/{protocol or 'tcp'}" for port in range(int(first), int(last or first) + 1)]
 
 
-def _format_argv(words: Sequence[str]) -> str:
-    return "[" + " ".join(json.dumps(word, ensure_ascii=False) for word in words) + "]"
+def _format_argv(argv: Sequence[str]) -> str:
+    return "[" + " ".join(json.dumps(arg, ensure_ascii=False) for arg in argv) + "]"

@@ -78,12 +78,11 @@ class Containers:
         await self._deps.background.run()
 
     def spawn_background(self, name: str, work: Coroutine[Any, Any, None]) -> None:
-        """Run `work` as one of the engine's background tasks."""
         self._deps.background.spawn(name, work)
 
-    def set_stop_hook(self, company: StopHook) -> None:
-        """Wrap every later user stop and restart in the context manager that `company` returns. It may raise to reject the operation."""
-        self._stop_hook = company
+    def set_stop_hook(self, hook: StopHook) -> None:
+        """Wrap every later user stop and restart in the context manager that `hook` returns. It may raise to reject the operation."""
+        self._stop_hook = hook
 
     async def close(self) -> None:
         self._deps.background.close()
@@ -215,8 +214,8 @@ class Containers:
 
     async def inspect(self, ref: str, *, size: bool = False) -> dict[str, Any]:
         """Return the response to GET /containers/{id}/json. `ref` may be a link name, such as "web/database"."""
-        found = links.find_link_target(self._deps.index, ref) if "/" in ref.removeprefix("/") else self.get(ref)
-        return await inspect_container(self._deps, found, size=size)
+        container = links.find_link_target(self._deps.index, ref) if "/" in ref.removeprefix("/") else self.get(ref)
+        return await inspect_container(self._deps, container, size=size)
 
     async def list_summaries(
         self, filters: Filters, *, all: bool = False, limit: int = 0, size: bool = False

@@ -31,10 +31,10 @@ async def collect_http_stats(engine: Engine) -> dict[str, HttpStats]:
         rows = await engine.networks.web.counters()
     except Unavailable:
         return {}
-    found: defaultdict[str, list[HttpStats]] = defaultdict(list)
+    by_service: defaultdict[str, list[HttpStats]] = defaultdict(list)
     for service, row in rows:
-        found[service].append(parse_haproxy_row(row))
-    return {service: merge_http_stats(tasks) for service, tasks in found.items()}
+        by_service[service].append(parse_haproxy_row(row))
+    return {service: merge_http_stats(tasks) for service, tasks in by_service.items()}
 
 
 def parse_haproxy_row(row: Mapping[str, str]) -> HttpStats:
@@ -43,20 +43,22 @@ def parse_haproxy_row(row: Mapping[str, str]) -> HttpStats:
     return HttpStats([int(row[name] or 0) for name in _STATUS_COLUMNS], failed, int(row["rtime"] or 0) / 1000)
 
 
-def merge_http_stats(found: Iterable[HttpStats]) -> HttpStats:
+def merge_http_stats(samples: Iterable[HttpStats]) -> HttpStats:
     """Sum the statistics, weighting each mean response time by its number of responses."""
-    counts, failed, waited = [0.0] * len(_STATUS_COLUMNS), 0.0, 0.0
-    for one in found:
-        counts = [sum(pair) for pair in zip(counts, one.counts, strict=True)]
-        failed += one.failed
-        waited += one.seconds * sum(one.counts)
-    return HttpStats(counts, failed, waited / sum(counts) if any(counts) else 0.0)
+    counts, failed, total_time = [0.0] * len(_STATUS_COLUMNS), 0.0, 0.0
+    for stats in samples:
+        counts = [sum(pair) for pair in zip(counts, stats.counts, strict=True)]
+        failed += stats.failed
+        total_time += stats.seconds * sum(stats.counts)
+    return HttpStats(counts, failed, total_time / sum(counts) if any(counts) else 0.0)
 
 
-def http_rates(before: HttpStats, now: HttpStats, seconds: float) -> HttpStats:
+def http_rates(previous: HttpStats, current: HttpStats, seconds: float) -> HttpStats:
     """Return per-second rates between two samples. A restarted proxy counts from zero."""
-    begun = before if sum(now.counts) >= sum(before.counts) else HttpStats([0] * len(_STATUS_COLUMNS), 0, 0)
-    counts = [max(0, new - old) / seconds for old, new in zip(begun.counts, now.counts, strict=True)]
+    baseline = previous if sum(current.counts) >= sum(previous.counts) else HttpStats([0] * len(_STATUS_COLUMNS), 0, 0)
+    counts = [max(0, new - old) / seconds for old, new in zip(baseline.counts, current.counts, strict=True)]
     return HttpStats(
-        [round(count, 3) for count in counts], round(max(0, now.failed - begun.failed) / seconds, 3), now.seconds
+        [round(count, 3) for count in counts],
+        round(max(0, current.failed - baseline.failed) / seconds, 3),
+        current.seconds,
     )

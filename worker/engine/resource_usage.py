@@ -59,43 +59,43 @@ class UsageSample(msgspec.Struct, frozen=True):
 async def sample_node_usage(engine: Engine) -> UsageSample:
     tasks = await sample_task_usage(engine)
     disk = await asyncio.to_thread(_disk_space, engine.settings.root)
-    alone, web = count_standalone_containers(engine.containers.list()), await collect_http_stats(engine)
+    standalone, web = count_standalone_containers(engine.containers.list()), await collect_http_stats(engine)
     return UsageSample(
-        time.monotonic(), UsageCounters(host_cpu_busy_time(), _host_memory_used()), tasks, disk, alone, web
+        time.monotonic(), UsageCounters(host_cpu_busy_time(), _host_memory_used()), tasks, disk, standalone, web
     )
 
 
-async def sample_task_usage(engine: Engine, wanted: Collection[str] | None = None) -> dict[str, UsageCounters]:
-    """Return the counters of running tasks by task ID, limited to `wanted` if it is given."""
+async def sample_task_usage(engine: Engine, task_ids: Collection[str] | None = None) -> dict[str, UsageCounters]:
+    """Return the counters of running tasks by task ID, limited to `task_ids` if it is given."""
     tasks = {}
     for container in engine.containers.list():
         task = container.labels.get(TASK_LABEL) if container.running else None
-        if task and (wanted is None or task in wanted):
+        if task and (task_ids is None or task in task_ids):
             try:
-                used = await engine.runtime.resource_usage(container.id)
+                usage = await engine.runtime.resource_usage(container.id)
                 networks = engine.networks.stats(container.id).values()
             except NotFound:  # the container has just exited
                 continue
-            network = sum(counted["rx_bytes"] + counted["tx_bytes"] for counted in networks)
-            tasks[task] = UsageCounters(used.cpu, used.memory, network, used.disk)
+            network = sum(counters["rx_bytes"] + counters["tx_bytes"] for counters in networks)
+            tasks[task] = UsageCounters(usage.cpu, usage.memory, network, usage.disk)
             await asyncio.sleep(0)  # yield to the event loop: there may be a thousand containers
     return tasks
 
 
 def _disk_space(root: Path) -> DiskSpace:
-    found = os.statvfs(root)
-    return DiskSpace((found.f_blocks - found.f_bfree) * found.f_frsize, found.f_bavail * found.f_frsize)
+    stats = os.statvfs(root)
+    return DiskSpace((stats.f_blocks - stats.f_bfree) * stats.f_frsize, stats.f_bavail * stats.f_frsize)
 
 
 def count_standalone_containers(containers: Iterable[Container]) -> StandaloneContainerCounts:
-    running = [one for one in containers if one.running and TASK_LABEL not in one.labels]
+    running = [container for container in containers if container.running and TASK_LABEL not in container.labels]
     return StandaloneContainerCounts(
-        len(running), sum(one.host.restart_policy.name not in _REBOOT_SAFE_POLICIES for one in running)
+        len(running), sum(container.host.restart_policy.name not in _REBOOT_SAFE_POLICIES for container in running)
     )
 
 
 def _host_memory_used() -> int:
     """Return the host memory in use (total minus available), in bytes."""
     lines = (line.split() for line in Path("/proc/meminfo").read_text().splitlines()[:3])
-    found = {name: int(kilobytes) << 10 for name, kilobytes, *_ in lines}
-    return found["MemTotal:"] - found["MemAvailable:"]
+    meminfo = {name: int(kilobytes) << 10 for name, kilobytes, *_ in lines}
+    return meminfo["MemTotal:"] - meminfo["MemAvailable:"]

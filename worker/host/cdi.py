@@ -77,26 +77,26 @@ class CdiDevices(msgspec.Struct, frozen=True):
     notes: list[str] = []
 
 
-def discover_cdi_devices(folders: Iterable[str]) -> CdiDevices:
+def discover_cdi_devices(directories: Iterable[str]) -> CdiDevices:
     """Load the CDI specs.
 
     Later directories take precedence. A device that is defined twice in one directory is ambiguous and is ignored.
     """
-    found, origins, doubted = CdiDevices(), dict[str, Path](), set[str]()
-    for folder in dict.fromkeys(folders):
-        for path in sorted(Path(folder).glob("*.*")):
-            if path.suffix not in (".json", ".yaml", ".yml") or (file := _read_spec(path, found.notes)) is None:
+    result, origins, ambiguous = CdiDevices(), dict[str, Path](), set[str]()
+    for directory in dict.fromkeys(directories):
+        for path in sorted(Path(directory).glob("*.*")):
+            if path.suffix not in (".json", ".yaml", ".yml") or (file := _read_spec(path, result.notes)) is None:
                 continue
             for device in file.devices:
                 name = f"{file.kind}={device.name}"
                 if name in origins and origins[name].parent == path.parent:
-                    doubted.add(name)
-                    found.notes.append(f"{name} is in {origins[name]} and in {path}, so neither counts")
+                    ambiguous.add(name)
+                    result.notes.append(f"{name} is in {origins[name]} and in {path}, so neither counts")
                 origins[name] = path
-                found.devices[name] = [file.container_edits, device.container_edits]
-    for name in doubted:
-        del found.devices[name]
-    return found
+                result.devices[name] = [file.container_edits, device.container_edits]
+    for name in ambiguous:
+        del result.devices[name]
+    return result
 
 
 def _read_spec(path: Path, notes: list[str]) -> CdiFile | None:

@@ -10,19 +10,19 @@ A = TypeVar("A")
 B = TypeVar("B")
 
 
-async def gather_pair(one: Coroutine[Any, Any, A], other: Coroutine[Any, Any, B]) -> tuple[A, B]:
+async def gather_pair(coro_a: Coroutine[Any, Any, A], coro_b: Coroutine[Any, Any, B]) -> tuple[A, B]:
     try:
         async with asyncio.TaskGroup() as group:
-            first, second = group.create_task(one), group.create_task(other)
-    except BaseExceptionGroup as failed:
-        raise failed.exceptions[0] from None
+            first, second = group.create_task(coro_a), group.create_task(coro_b)
+    except BaseExceptionGroup as errors:
+        raise errors.exceptions[0] from None
     return first.result(), second.result()
 
 
-async def gather_all(works: Iterable[Coroutine[Any, Any, A]]) -> list[A]:
+async def gather_all(coros: Iterable[Coroutine[Any, Any, A]]) -> list[A]:
     try:
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(work) for work in works]
-    except BaseExceptionGroup as failed:
-        raise failed.exceptions[0] from None
+            tasks = [group.create_task(coro) for coro in coros]
+    except BaseExceptionGroup as errors:
+        raise errors.exceptions[0] from None
     return [task.result() for task in tasks]

@@ -52,21 +52,21 @@ def operating_system() -> str:
 
 def tool_versions(settings: Settings) -> dict[str, str]:
     """Return the versions of the OCI runtime and conmon, by executable name."""
-    return {Path(program).name: _try_get_version(program) for program in (settings.runtime, settings.conmon)}
+    return {Path(binary).name: _try_get_version(binary) for binary in (settings.runtime, settings.conmon)}
 
 
-def _try_get_version(program: str) -> str:
+def _try_get_version(binary: str) -> str:
     """Return the executable's version, or "unknown" if it fails or times out. Failures are not cached."""
     try:
-        return _query_version(program)
+        return _query_version(binary)
     except (OSError, subprocess.TimeoutExpired):
         return "unknown"
 
 
 @cache
-def _query_version(program: str) -> str:
-    done = subprocess.run([program, "--version"], capture_output=True, text=True, timeout=5, check=False)
-    first = (done.stdout or done.stderr).splitlines()[:1]
+def _query_version(binary: str) -> str:
+    result = subprocess.run([binary, "--version"], capture_output=True, text=True, timeout=5, check=False)
+    first = (result.stdout or result.stderr).splitlines()[:1]
     return first[0].split()[-1] if first and first[0].split() else "unknown"
 
 
@@ -125,20 +125,20 @@ def host_info(settings: Settings, node_id: str) -> dict[str, Any]:
         "FirewallBackend": {"Driver": "nftables"},
         "DefaultAddressPools": _address_pools(settings),
         "Warnings": [
-            *(f"WARNING: No {what} support" for fact, what in LIMIT_DESCRIPTIONS.items() if not limits[fact]),
+            *(f"WARNING: No {feature} support" for key, feature in LIMIT_DESCRIPTIONS.items() if not limits[key]),
             *(f"CDI: {note}" for note in cdi.notes),
         ],
     }
 
 
-def supported_limits(where: CgroupHierarchies) -> dict[str, bool]:
+def supported_limits(cgroups: CgroupHierarchies) -> dict[str, bool]:
     """Return which resource limits the host's cgroups support, keyed as in GET /info."""
-    if where.version == 2:
-        controllers = set(read_cgroup_file(where.v2 / "cgroup.controllers").split()) if where.v2 else set()
+    if cgroups.version == 2:
+        controllers = set(read_cgroup_file(cgroups.v2 / "cgroup.controllers").split()) if cgroups.v2 else set()
         swap = "memory" in controllers
     else:
-        controllers = set(where.v1)
-        swap = "memory" in controllers and (where.v1["memory"] / "memory.memsw.limit_in_bytes").exists()
+        controllers = set(cgroups.v1)
+        swap = "memory" in controllers and (cgroups.v1["memory"] / "memory.memsw.limit_in_bytes").exists()
     cpu = "cpu" in controllers
     return {
         "MemoryLimit": "memory" in controllers,
@@ -175,27 +175,27 @@ def _security_options(settings: Settings) -> list[str]:
 
 def _registry_config(settings: Settings) -> dict[str, Any]:
     networks = [text for text in settings.insecure_registries if "/" in text]
-    found: dict[str, list[str]] = {DEFAULT_DOMAIN: []}
+    mirrors: dict[str, list[str]] = {DEFAULT_DOMAIN: []}
     for name, url in parse_mirrors(settings.registry_mirrors):
-        found.setdefault(name, []).append(f"{mask_credentials(url)}/")
+        mirrors.setdefault(name, []).append(f"{mask_credentials(url)}/")
     indexes = {
         name: {
             "Name": name,
-            "Mirrors": found.get(name, []),
+            "Mirrors": mirrors.get(name, []),
             "Secure": name not in settings.insecure_registries,
             "Official": name == DEFAULT_DOMAIN,
         }
-        for name in [*found, *settings.insecure_registries]
+        for name in [*mirrors, *settings.insecure_registries]
         if name not in networks
     }
-    own = next(
+    local_registry = next(
         (f"localhost:{address.port}" for address in listen_addresses(settings.registry) if address.is_loopback), ""
     )
     return {
         "InsecureRegistryCIDRs": [*networks, "::1/128", "127.0.0.0/8"],
         "IndexConfigs": indexes,
-        "Mirrors": found[DEFAULT_DOMAIN] or None,
-        "Own": own,  # the cluster's registry; Docker clients ignore this key
+        "Mirrors": mirrors[DEFAULT_DOMAIN] or None,
+        "Own": local_registry,  # the cluster's registry; Docker clients ignore this key
         "Asks": True,  # this daemon resolves stack images; the previous release left that to clients
     }
 
@@ -208,13 +208,13 @@ def _address_pools(settings: Settings) -> list[dict[str, Any]]:
 
 def filesystem_type(path: Path) -> str:
     """Return the type of the file system that holds `path`, determined by the longest matching mount point."""
-    found, length = "unknown", -1
+    fs_type, length = "unknown", -1
     for line in _read_lines("/proc/self/mountinfo"):
         fields = line.split()
         point, kind = fields[4], fields[fields.index("-") + 1]
         if path.is_relative_to(point) and len(point) > length:
-            found, length = kind, len(point)
-    return found
+            fs_type, length = kind, len(point)
+    return fs_type
 
 
 def _read_lines(path: str) -> list[str]:

@@ -9,7 +9,7 @@ import aiohttp
 
 
 class LazySessionPool:
-    """Shares one aiohttp session, created on demand by `make` and closed when the last `use()` block exits."""
+    """Shares one aiohttp session, which is created on demand and closed when the last `use()` block exits."""
 
     def __init__(self, make: Callable[[], aiohttp.ClientSession]) -> None:
         self._session_factory = make

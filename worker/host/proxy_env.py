@@ -11,10 +11,10 @@ from yarl import URL
 
 def proxy_for_url(target: URL) -> URL | None:
     """Return the proxy for the URL, or None for a direct connection. Loopback addresses are never proxied."""
-    found = _getenv(f"{target.scheme}_proxy")
-    if not found or target.host is None or _is_exempt(target.host.rstrip("."), target.port):
+    proxy = _getenv(f"{target.scheme}_proxy")
+    if not proxy or target.host is None or _is_exempt(target.host.rstrip("."), target.port):
         return None
-    return URL(found if "://" in found else f"http://{found}")
+    return URL(proxy if "://" in proxy else f"http://{proxy}")
 
 
 def _getenv(name: str) -> str:
@@ -46,8 +46,8 @@ def _matches_entry(
             return address is not None and address in ipaddress.ip_network(entry, strict=False)
         except ValueError:
             return False
-    name, its_port = _split_host_port(entry)
-    if its_port and its_port != str(port):
+    name, entry_port = _split_host_port(entry)
+    if entry_port and entry_port != str(port):
         return False
     if _parse_ip(name) is not None:
         return address == _parse_ip(name)

@@ -39,8 +39,8 @@ class RegistryError(Exception):
 
 def _parse_first_error(body: bytes) -> tuple[str, str]:
     try:
-        found: Any = msgspec.json.decode(body)
-        error = found["errors"][0]
+        document: Any = msgspec.json.decode(body)
+        error = document["errors"][0]
         return str(error.get("code", "")), str(error.get("message") or "")
     except (msgspec.MsgspecError, LookupError, TypeError, AttributeError):
         return "", ""
@@ -50,29 +50,29 @@ class PullDenied(NotFound):
     """Signals that a pull was denied, and might succeed with other credentials."""
 
 
-def pull_error(refusal: RegistryError, reference: Reference) -> ShoalError:
+def pull_error(error: RegistryError, reference: Reference) -> ShoalError:
     """Convert an error from pulling `reference`. The result is never a 401, which would make Docker's client prompt for credentials."""
-    about = ("image", reference.familiar)
-    if refusal.code in ("DENIED", "UNAUTHORIZED"):
+    subject = ("image", reference.familiar)
+    if error.code in ("DENIED", "UNAUTHORIZED"):
         return PullDenied(
             f"pull access denied for {reference.familiar_name}, repository does not exist or may require "
-            f"'docker login': {refusal.text}",
-            about,
+            f"'docker login': {error.text}",
+            subject,
         )
-    if refusal.code == "NAME_UNKNOWN":
-        return NotFound(f"repository {reference.familiar_name} not found: {refusal.text}", about)
-    if refusal.status == 404:
-        text = refusal.text if refusal.code else "manifest unknown: manifest unknown"
-        return NotFound(f"manifest for {reference.familiar} not found: {text}", about)
-    return translate_registry_error(refusal)
+    if error.code == "NAME_UNKNOWN":
+        return NotFound(f"repository {reference.familiar_name} not found: {error.text}", subject)
+    if error.status == 404:
+        text = error.text if error.code else "manifest unknown: manifest unknown"
+        return NotFound(f"manifest for {reference.familiar} not found: {text}", subject)
+    return translate_registry_error(error)
 
 
-def translate_registry_error(refusal: RegistryError) -> ShoalError:
+def translate_registry_error(error: RegistryError) -> ShoalError:
     """Convert an error from any other operation, keeping the registry's message."""
-    if refusal.status == 429 or refusal.status >= 500:
-        return Unavailable(refusal.text)
+    if error.status == 429 or error.status >= 500:
+        return Unavailable(error.text)
     kinds = {401: Unauthorized, 403: Forbidden, 404: NotFound, 413: TooLarge}
-    kind = kinds.get(refusal.status, InvalidArgument)
-    if refusal.code == "DENIED":
+    kind = kinds.get(error.status, InvalidArgument)
+    if error.code == "DENIED":
         kind = Forbidden
-    return kind(refusal.text)
+    return kind(error.text)

@@ -22,16 +22,16 @@ _MAX_REDIRECTS = 10
 
 
 @asynccontextmanager
-async def fetch_url(url: str, failed: str) -> AsyncIterator[ClientResponse]:
-    """Yield the response to a GET request. Raises InvalidArgument or NotFound, with `failed` as the message prefix."""
+async def fetch_url(url: str, prefix: str) -> AsyncIterator[ClientResponse]:
+    """Yield the response to a GET request. Raises InvalidArgument or NotFound, with a message that starts with the given prefix."""
     try:
         async with _follow_redirects(url) as response:
             if response.status != 200:
                 kind = NotFound if response.status == 404 else InvalidArgument
-                raise kind(f"{failed}: the server answered {response.status}")
+                raise kind(f"{prefix}: the server answered {response.status}")
             yield response
     except (ClientError, TimeoutError) as error:
-        raise InvalidArgument(f"{failed}: {describe_request_error(error)}") from None
+        raise InvalidArgument(f"{prefix}: {describe_request_error(error)}") from None
 
 
 @asynccontextmanager
@@ -40,21 +40,21 @@ async def _follow_redirects(url: str) -> AsyncIterator[ClientResponse]:
 
     To prevent SSRF, a redirect may point to this host only if the original URL did.
     """
-    names, target = _GuardedResolver(), URL(url)
+    resolver, target = _GuardedResolver(), URL(url)
     async with ClientSession(
-        timeout=_TIMEOUT, connector=TCPConnector(ssl=tls_trust.system_client_context(), resolver=names)
+        timeout=_TIMEOUT, connector=TCPConnector(ssl=tls_trust.system_client_context(), resolver=resolver)
     ) as session:
-        outside = not await names.resolves_to_local(target)
+        external = not await resolver.resolves_to_local(target)
         for _ in range(_MAX_REDIRECTS):
             async with session.get(target, proxy=proxy_for_url(target), allow_redirects=False) as response:
-                place = response.headers.get("Location", "")
-                if response.status not in REDIRECT_STATUSES or not place:
+                location = response.headers.get("Location", "")
+                if response.status not in REDIRECT_STATUSES or not location:
                     yield response
                     return
-                target = response.url.join(URL(place))
-            if outside:
+                target = response.url.join(URL(location))
+            if external:
                 _reject_local_address(target.host or "")
-                names.checked = proxy_for_url(target) is None  # with a proxy, only the proxy's name is resolved
+                resolver.checked = proxy_for_url(target) is None  # with a proxy, only the proxy's name is resolved
         raise ClientError(f"it redirects more than {_MAX_REDIRECTS} times")
 
 
@@ -66,18 +66,18 @@ class _GuardedResolver(ThreadedResolver):
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
     ) -> list[ResolveResult]:
-        found = await super().resolve(host, port, family)
+        results = await super().resolve(host, port, family)
         if self.checked:
-            for one in found:
-                _reject_local_address(one["host"])
-        return found
+            for result in results:
+                _reject_local_address(result["host"])
+        return results
 
     async def resolves_to_local(self, target: URL) -> bool:
         try:
-            found = await self.resolve(target.host or "", target.port or 0, socket.AF_UNSPEC)
+            results = await self.resolve(target.host or "", target.port or 0, socket.AF_UNSPEC)
         except OSError:  # a proxy may be able to resolve it
             return False
-        return any(is_local_address(one["host"]) for one in found)
+        return any(is_local_address(result["host"]) for result in results)
 
 
 def _reject_local_address(host: str) -> None:

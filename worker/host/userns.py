@@ -41,23 +41,23 @@ class UserNamespace:
         """Create and pin the user namespace. Raises Unsupported if the kernel or file system lacks idmapped mounts."""
         if self.ids is None:
             return
-        for above in self._directory.parents:
-            if not above.stat().st_mode & 0o001:
+        for parent in self._directory.parents:
+            if not parent.stat().st_mode & 0o001:
                 raise Unsupported(
-                    f"userns-remap needs a --state that all users may walk to, which {above} does not let them"
+                    f"userns-remap needs a --state that all users may walk to, which {parent} does not let them"
                 )
         ensure_private_dir(self._directory)
         # left by an interrupted start
-        for left in (
+        for stale in (
             *self._directory.glob("layers-*/*"),
             *self._directory.glob("layers-*"),
         ):
-            _remove_mount_point(left)
+            _remove_mount_point(stale)
         if not self._is_pinned():
             self.namespace_path.touch()
             with _namespace_holder("unshare", "--user") as pid:
-                for kind, begin in zip(("uid", "gid"), self.ids, strict=True):
-                    Path(f"/proc/{pid}/{kind}_map").write_text(f"0 {begin} {SUBID_COUNT}\n")
+                for kind, base in zip(("uid", "gid"), self.ids, strict=True):
+                    Path(f"/proc/{pid}/{kind}_map").write_text(f"0 {base} {SUBID_COUNT}\n")
                 mount(f"/proc/{pid}/ns/user", str(self.namespace_path), flags=MS_BIND)
         try:
             os.close(self.open_idmapped_mount(self._root))
@@ -97,10 +97,10 @@ def user_namespace_path(users: UserNamespace | None) -> str:
 def map_to_host_ids(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
     """Map an OCI `user` (uid and gid) in the process's user namespace to host IDs. Raises Conflict if the process has exited."""
     try:
-        begins = [int(Path(f"/proc/{pid}/{kind}_map").read_text().split()[1]) for kind in ("uid", "gid")]
+        bases = [int(Path(f"/proc/{pid}/{kind}_map").read_text().split()[1]) for kind in ("uid", "gid")]
     except (OSError, IndexError):
         raise Conflict(f"the container's process {pid} has ended: start the container first") from None
-    uid, gid = (begin + user[kind] for begin, kind in zip(begins, ("uid", "gid"), strict=True))
+    uid, gid = (base + user[kind] for base, kind in zip(bases, ("uid", "gid"), strict=True))
     return uid, gid
 
 

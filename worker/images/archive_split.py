@@ -19,8 +19,8 @@ from worker.images.tar.tarformat import FILE, HARD_LINK, SYMLINK, TarEntry
 from worker.images.tar.tarread import DataReader, TarSource, read_entries
 
 
-def split_archive(chunks: Iterator[bytes], folder: Path, max_bytes: int) -> dict[str, Any]:
-    """Write the members into the existing `folder` and return {"files": {name: {"file", "size", "digest"}}, "links": {name: target}}."""
+def split_archive(chunks: Iterator[bytes], directory: Path, max_bytes: int) -> dict[str, Any]:
+    """Write the members into the existing `directory` and return {"files": {name: {"file", "size", "digest"}}, "links": {name: target}}."""
     files: dict[str, dict[str, Any]] = {}
     size = 0
     links: dict[str, str] = {}
@@ -33,7 +33,7 @@ def split_archive(chunks: Iterator[bytes], folder: Path, max_bytes: int) -> dict
             raise OSError(errno.ENOSPC, "the archive needs more space than is free")
         name = _normalize_name(entry.name)
         if entry.type == FILE:
-            files[name] = _write_member(folder / str(number), entry, data)
+            files[name] = _write_member(directory / str(number), entry, data)
         elif entry.type in (HARD_LINK, SYMLINK):
             base = posixpath.dirname(name) if entry.type == SYMLINK else ""
             links[name] = _normalize_name(posixpath.join(base, entry.link))

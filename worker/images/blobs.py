@@ -37,19 +37,19 @@ class BlobStore:
     def read(self, digest: str) -> bytes:
         return self._layout.blob(digest).read_bytes()
 
-    async def put(self, hold: PinSet, data: bytes) -> str:
-        """Store a small blob, pin it in `hold` and return its digest."""
+    async def put(self, pins: PinSet, data: bytes) -> str:
+        """Store a small blob, pin it in `pins` and return its digest."""
         digest = digest_of(data)
-        hold.add(digest)
+        pins.add(digest)
         async with self._locks[digest]:
             if digest not in self:
                 with translate_disk_full("the image"):
                     await asyncio.to_thread(write_file, self._layout.blob(digest), data)
         return digest
 
-    async def adopt(self, hold: PinSet, file: Path, digest: str) -> Path:
-        """Move an already verified file into the store and pin it in `hold`."""
-        hold.add(digest)
+    async def adopt(self, pins: PinSet, file: Path, digest: str) -> Path:
+        """Move an already verified file into the store and pin it in `pins`."""
+        pins.add(digest)
         path = self._layout.blob(digest)
         with translate_disk_full("the image"):
             await asyncio.to_thread(_durable_rename, file, path)

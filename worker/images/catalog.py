@@ -114,10 +114,10 @@ class ImageCatalog:
 
     def repository_tags(self, text: str) -> list[Reference]:
         """Return the sorted tags of the repository `text`, or an empty list if `text` is not a bare repository name."""
-        if _normalize_id(text) != text or (wanted := parse_reference(text)).tag or wanted.digest:
+        if _normalize_id(text) != text or (parsed := parse_reference(text)).tag or parsed.digest:
             return []
         names = map(parse_reference, sorted(self._tags))
-        return [name for name in names if name.name == wanted.name and not name.digest]
+        return [name for name in names if name.name == parsed.name and not name.digest]
 
     def tag(self, reference: Reference, image: str) -> None:
         """Point a reference at an image, moving it from any image that had it."""
@@ -140,9 +140,9 @@ class ImageCatalog:
 
     def _index_reference(self, name: str, image: str) -> None:
         """Update the in-memory indexes. An empty `image` removes the reference."""
-        before = self._tags.pop(name, "")
-        if before:
-            del self._references_by_image[before][name]
+        previous = self._tags.pop(name, "")
+        if previous:
+            del self._references_by_image[previous][name]
         if image:
             self._tags[name] = image
             self._references_by_image.setdefault(image, {})[name] = parse_reference(name)
@@ -152,13 +152,13 @@ class ImageCatalog:
         text = _normalize_id(text)
         if text in self._images:
             return self._images[text]
-        code = _ID_PATTERN.fullmatch(text)
+        id_match = _ID_PATTERN.fullmatch(text)
         if not text.startswith("sha256:"):
             reference = parse_reference(text).with_default_tag()
-            if found := self._id_by_reference(reference):
-                return self._images[found]
-        if code and (found := self._id_by_prefix(text, code[1])):
-            return self._images[found]
+            if image_id := self._id_by_reference(reference):
+                return self._images[image_id]
+        if id_match and (image_id := self._id_by_prefix(text, id_match[1])):
+            return self._images[image_id]
         raise NotFound(f"No such image: {_display_name(text)}", ("image", text))
 
     def _id_by_reference(self, reference: Reference) -> str:
@@ -168,22 +168,21 @@ class ImageCatalog:
         return self._tags.get(str(reference), "")
 
     def _id_by_prefix(self, text: str, prefix: str) -> str:
-        found = [image for image in self._images if image.startswith(f"sha256:{prefix}")]
-        if len(found) > 1:
-            raise Conflict(f"ambiguous image id {text!r}: it fits {len(found)} images, give more digits")
-        return found[0] if found else ""
+        matches = [image for image in self._images if image.startswith(f"sha256:{prefix}")]
+        if len(matches) > 1:
+            raise Conflict(f"ambiguous image id {text!r}: it fits {len(matches)} images, give more digits")
+        return matches[0] if matches else ""
 
     def is_id(self, text: str, image: str) -> bool:
         """Return whether `text` identifies the image by its id rather than by a reference."""
         text = _normalize_id(text)
-        code = _ID_PATTERN.fullmatch(text)
-        return bool(code and image.startswith(f"sha256:{code[1]}") and self._id_by_name(text) != image)
+        id_match = _ID_PATTERN.fullmatch(text)
+        return bool(id_match and image.startswith(f"sha256:{id_match[1]}") and self._id_by_name(text) != image)
 
     def _id_by_name(self, text: str) -> str:
         return "" if text.startswith("sha256:") else self._id_by_reference(parse_reference(text).with_default_tag())
 
     def to_image(self, stored: StoredImage) -> Image:
-        """Convert a stored image to the public `Image` type."""
         names = self.references(stored.id)
         return Image(
             id=stored.id,

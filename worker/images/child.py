@@ -152,8 +152,8 @@ def _enlarge_pipe(pipe: int) -> None:
         fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, 2 * CHUNK_SIZE)
 
 
-def _send_response(answer: Job) -> None:
-    _write(json.dumps(answer).encode() + b"\n")
+def _send_response(response: Job) -> None:
+    _write(json.dumps(response).encode() + b"\n")
 
 
 def _write(data: bytes) -> None:

@@ -31,7 +31,7 @@ class ImageComponents:
 
     async def add_image(
         self,
-        hold: PinSet,
+        pins: PinSet,
         config: bytes,
         layers: Sequence[Layer],
         *,
@@ -49,20 +49,20 @@ class ImageComponents:
             return self.catalog[image]
         if not manifest or not _manifest_matches_layers(manifest, layers):
             manifest = _encode_manifest(image, config, layers)
-        await self.blobs.put(hold, config)
-        kept = await self.blobs.put(hold, manifest)
-        record = ImageRecord(id=image, manifest=kept, parent=parent, committed=committed)
+        await self.blobs.put(pins, config)
+        digest = await self.blobs.put(pins, manifest)
+        record = ImageRecord(id=image, manifest=digest, parent=parent, committed=committed)
         stored = StoredImage(record, parse_config(config), parse_manifest(manifest))
         self.catalog.add(stored)
         return stored
 
 
 def _manifest_matches_layers(manifest: bytes, layers: Sequence[Layer]) -> bool:
-    named = parse_manifest(manifest).layers
-    return [layer.digest for layer in named] == [layer.digest for layer in layers]
+    listed = parse_manifest(manifest).layers
+    return [layer.digest for layer in listed] == [layer.digest for layer in layers]
 
 
 def _encode_manifest(image: str, config: bytes, layers: Sequence[Layer]) -> bytes:
     blobs = [Descriptor(media_type=layer.media_type, digest=layer.digest, size=layer.blob_size) for layer in layers]
-    described = Descriptor(media_type=CONFIG_TYPE, digest=image, size=len(config))
-    return msgspec.json.encode(Manifest(config=described, layers=blobs))
+    descriptor = Descriptor(media_type=CONFIG_TYPE, digest=image, size=len(config))
+    return msgspec.json.encode(Manifest(config=descriptor, layers=blobs))

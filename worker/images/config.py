@@ -118,8 +118,8 @@ def strip_container_fields(config: ContainerConfig) -> ContainerConfig:
 
 def image_fields(config: ContainerConfig) -> dict[str, Any]:
     """Return the image fields of a config as JSON values, omitting empty ones."""
-    shown = msgspec.to_builtins(config)
-    return {key: shown[key] for key in _IMAGE_KEYS if shown[key] not in (None, {}, [], "", False)}
+    values = msgspec.to_builtins(config)
+    return {key: values[key] for key in _IMAGE_KEYS if values[key] not in (None, {}, [], "", False)}
 
 
 _IMAGE_KEYS = [field.encode_name for field in msgspec.structs.fields(ContainerConfig) if field.name in _IMAGE_FIELDS]

@@ -62,16 +62,16 @@ def get_archive(root: int, path: str, *, sparse: bool = False) -> Iterator[bytes
 def put_archive(root: int, path: str, source: TarSource, options: ExtractOptions) -> None:
     """Extract an uncompressed tar into the directory `path`. Raises NotFound, or InvalidArgument if it is not a directory."""
     try:
-        folder = open_in_root(root, path, os.O_RDONLY | os.O_DIRECTORY)
+        directory = open_in_root(root, path, os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError:
         raise _not_found_error(path) from None
     except NotADirectoryError:
         raise InvalidArgument("extraction point is not a directory") from None
     try:
-        with TarExtractor(folder, options) as applier:
-            applier.extract(source)
+        with TarExtractor(directory, options) as extractor:
+            extractor.extract(source)
     finally:
-        os.close(folder)
+        os.close(directory)
 
 
 def remove_paths(root: int, paths: Iterable[str]) -> None:
@@ -85,8 +85,8 @@ def remove_paths(root: int, paths: Iterable[str]) -> None:
             if base == ".":
                 raise InvalidArgument(f"{path!r} names no file or folder that could be removed")
             with suppress(FileNotFoundError):
-                is_folder = stat.S_ISDIR(os.stat(base, dir_fd=parent, follow_symlinks=False).st_mode)
-                (rmtree if is_folder else os.unlink)(base, dir_fd=parent)
+                is_dir = stat.S_ISDIR(os.stat(base, dir_fd=parent, follow_symlinks=False).st_mode)
+                (rmtree if is_dir else os.unlink)(base, dir_fd=parent)
         finally:
             os.close(parent)
 
@@ -94,24 +94,24 @@ def remove_paths(root: int, paths: Iterable[str]) -> None:
 def resolve_symlinks(root: int, path: str) -> str:
     """Resolve symlinks in `path` to an absolute path in the container. Missing components are kept unchanged."""
     pending = [part for part in reversed(path.split("/")) if part not in ("", ".")]
-    done: list[str] = []
+    resolved: list[str] = []
     links = 0
     while pending:
         part = pending.pop()
         if part == "..":
-            done = done[:-1]
+            resolved = resolved[:-1]
             continue
-        target = _read_link(root, "/".join([*done, part]))
+        target = _read_link(root, "/".join([*resolved, part]))
         if target is None:
-            done.append(part)
+            resolved.append(part)
             continue
         links += 1
         if links > _MAX_LINKS:
             raise InvalidArgument(f"too many symbolic links in {path!r}")
         if target.startswith("/"):
-            done = []
+            resolved = []
         pending.extend(piece for piece in reversed(target.split("/")) if piece not in ("", "."))
-    return "/" + "/".join(done)
+    return "/" + "/".join(resolved)
 
 
 def go_mode(mode: int) -> int:
@@ -130,9 +130,7 @@ def _pack_entries(root: int, parent: int, base: str, path: str, *, sparse: bool)
         yield from TarPacker(sparse=sparse).pack_path(parent, base, _archive_basename(path))
         return
     name = _archive_basename(path)
-    closed = (
-        [f"{name.rstrip('/')}/{folder}" for folder in _kernel_mounts(parent)] if _is_same_file(root, parent) else ()
-    )
+    closed = [f"{name.rstrip('/')}/{mount}" for mount in _kernel_mounts(parent)] if _is_same_file(root, parent) else ()
     yield from TarPacker(closed=closed, sparse=sparse).pack_tree(parent, name)
 
 
@@ -144,8 +142,8 @@ def _kernel_mounts(root: int) -> Iterator[str]:
                 yield name
 
 
-def _is_same_file(one: int, other: int) -> bool:
-    return os.path.samestat(os.fstat(one), os.fstat(other))
+def _is_same_file(first: int, second: int) -> bool:
+    return os.path.samestat(os.fstat(first), os.fstat(second))
 
 
 def _open_parent(root: int, path: str) -> tuple[int, str]:

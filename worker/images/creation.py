@@ -13,8 +13,8 @@ from worker.images.pins import PinSet
 
 
 async def import_tar(
-    parts: ImageComponents,
-    hold: PinSet,
+    components: ImageComponents,
+    pins: PinSet,
     body: AsyncIterator[bytes],
     *,
     config: ContainerConfig,
@@ -25,7 +25,7 @@ async def import_tar(
 
     Raises InvalidArgument if the body is not a tar archive.
     """
-    layer = await parts.layers.extract(hold, "", body)
+    layer = await components.layers.extract(pins, "", body)
     created = now()
     system, architecture, variant = platform or ("linux", host.architecture(), "")
     image = ImageConfig(
@@ -38,23 +38,23 @@ async def import_tar(
         history=[HistoryEntry(created=created, comment=message)],
         comment=message,
     )
-    return await parts.add_image(hold, encode_config(image), [layer])
+    return await components.add_image(pins, encode_config(image), [layer])
 
 
 async def commit_container(
-    parts: ImageComponents, hold: PinSet, container: str, config: ContainerConfig, *, comment: str, author: str
+    components: ImageComponents, pins: PinSet, container: str, config: ContainerConfig, *, comment: str, author: str
 ) -> StoredImage:
     """Create an image by adding one layer to the container's image. `config` must already be complete."""
-    record = parts.roots.record(container)
-    hold.add(*record.chains)
-    base = parts.catalog[record.image].config if record.image in parts.catalog else None
-    below = [parts.layers.get(chain) for chain in record.chains]
-    layer = await parts.layers.commit(
-        hold, record.chains[-1] if record.chains else "", parts.roots.upper_dir(container)
+    record = components.roots.record(container)
+    pins.add(*record.chains)
+    base = components.catalog[record.image].config if record.image in components.catalog else None
+    lowers = [components.layers.get(chain) for chain in record.chains]
+    layer = await components.layers.commit(
+        pins, record.chains[-1] if record.chains else "", components.roots.upper_dir(container)
     )
     created = now()
     command = " ".join(config.cmd) if isinstance(config.cmd, list) else config.cmd or ""
-    old = base.history if base else [HistoryEntry(comment="unknown") for _ in below]
+    history = base.history if base else [HistoryEntry(comment="unknown") for _ in lowers]
     image = ImageConfig(
         architecture=(base and base.architecture) or host.architecture(),
         variant=base.variant if base else "",
@@ -62,9 +62,9 @@ async def commit_container(
         author=author,
         comment=comment,
         config=strip_container_fields(config),
-        rootfs=RootFS(diff_ids=[*(one.diff_id for one in below), layer.diff_id]),
-        history=[*old, HistoryEntry(created=created, created_by=command, author=author, comment=comment)],
+        rootfs=RootFS(diff_ids=[*(lower.diff_id for lower in lowers), layer.diff_id]),
+        history=[*history, HistoryEntry(created=created, created_by=command, author=author, comment=comment)],
     )
     parent = record.image if base else ""
     committed = CommitSource(container=container, config=config)
-    return await parts.add_image(hold, encode_config(image), [*below, layer], parent=parent, committed=committed)
+    return await components.add_image(pins, encode_config(image), [*lowers, layer], parent=parent, committed=committed)

@@ -18,30 +18,30 @@ MODIFIED, ADDED, DELETED = 0, 1, 2
 
 def list_changes(upper: Path, lowers: Sequence[Path]) -> list[FileChange]:
     """List changes by path, as Docker's overlay driver does. `lowers` is highest first. Blocking: call it in a thread."""
-    found: dict[str, int] = {}
+    changes: dict[str, int] = {}
     with ExitStack() as stack:
-        below = [_open_directory(folder, stack) for folder in lowers]
+        lower_fds = [_open_directory(lower, stack) for lower in lowers]
         for path, status in _walk(upper, ""):
-            kind = _change_kind(upper, below, path, status)
+            kind = _change_kind(upper, lower_fds, path, status)
             if kind is None:
                 continue
             if kind != MODIFIED and (parent := os.path.dirname(path)) != "/":
-                found.setdefault(parent, MODIFIED)
-            found[path] = kind
-    return [FileChange(path, kind) for path, kind in sorted(found.items())]
+                changes.setdefault(parent, MODIFIED)
+            changes[path] = kind
+    return [FileChange(path, kind) for path, kind in sorted(changes.items())]
 
 
-def _open_directory(folder: Path, stack: ExitStack) -> int:
-    descriptor = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+def _open_directory(path: Path, stack: ExitStack) -> int:
+    descriptor = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     stack.callback(os.close, descriptor)
     return descriptor
 
 
-def disk_usage(folder: Path) -> int:
-    """Return the total bytes of files under `folder`, counting hard links once. Blocking: call it in a thread."""
+def disk_usage(directory: Path) -> int:
+    """Return the total bytes of files under `directory`, counting hard links once. Blocking: call it in a thread."""
     seen: set[tuple[int, int]] = set()
     total = 0
-    for _, status in _walk(folder, ""):
+    for _, status in _walk(directory, ""):
         key = (status.st_dev, status.st_ino)
         if status.st_nlink == 1 or stat.S_ISDIR(status.st_mode) or key not in seen:
             total += status.st_size if stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode) else 0
@@ -49,13 +49,13 @@ def disk_usage(folder: Path) -> int:
     return total
 
 
-def _walk(folder: Path, prefix: str) -> Iterator[tuple[str, os.stat_result]]:
+def _walk(root: Path, prefix: str) -> Iterator[tuple[str, os.stat_result]]:
     """Yield (path with a leading slash, stat result) recursively, skipping entries that are deleted during the scan."""
-    pending = [(str(folder), prefix)]
+    pending = [(str(root), prefix)]
     while pending:
-        place, above = pending.pop()
+        directory, parent = pending.pop()
         try:
-            entries = list(os.scandir(place))
+            entries = list(os.scandir(directory))
         except (FileNotFoundError, NotADirectoryError):
             continue
         for entry in entries:
@@ -63,23 +63,23 @@ def _walk(folder: Path, prefix: str) -> Iterator[tuple[str, os.stat_result]]:
                 status = entry.stat(follow_symlinks=False)
             except FileNotFoundError:
                 continue
-            yield f"{above}/{entry.name}", status
+            yield f"{parent}/{entry.name}", status
             if stat.S_ISDIR(status.st_mode):
-                pending.append((entry.path, f"{above}/{entry.name}"))
+                pending.append((entry.path, f"{parent}/{entry.name}"))
 
 
 def _change_kind(upper: Path, lowers: Sequence[int], path: str, status: os.stat_result) -> int | None:
     """Classify a change. Return None for a directory that was copied up only because a descendant changed."""
     if _is_whiteout(status):
         return DELETED
-    below = _stat_in_lowers(lowers, path.lstrip("/"))
-    if below is None:
+    lower = _stat_in_lowers(lowers, path.lstrip("/"))
+    if lower is None:
         return ADDED
-    if stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(below.st_mode):
+    if stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(lower.st_mode):
         if _is_opaque(f"{upper}{path}"):
             return DELETED
-        same = (status.st_mode, status.st_uid, status.st_gid, int(status.st_mtime))
-        if same == (below.st_mode, below.st_uid, below.st_gid, int(below.st_mtime)):
+        metadata = (status.st_mode, status.st_uid, status.st_gid, int(status.st_mtime))
+        if metadata == (lower.st_mode, lower.st_uid, lower.st_gid, int(lower.st_mtime)):
             return None
     return MODIFIED
 
@@ -116,8 +116,8 @@ def _is_whiteout(status: os.stat_result) -> bool:
     return stat.S_ISCHR(status.st_mode) and status.st_rdev == 0
 
 
-def _is_opaque(place: str) -> bool:
+def _is_opaque(path: str) -> bool:
     try:
-        return os.getxattr(place, OPAQUE_XATTR, follow_symlinks=False) == b"y"
+        return os.getxattr(path, OPAQUE_XATTR, follow_symlinks=False) == b"y"
     except OSError:
         return False

@@ -22,12 +22,12 @@ class FrameEncoder:
     def __init__(self) -> None:
         self._pending_zeroes = 0
 
-    def encode(self, piece: bytes) -> bytes:
+    def encode(self, chunk: bytes) -> bytes:
         """Return the frames for a chunk, or b"" while zeroes are accumulating."""
-        if piece is ZERO_BUFFER or ZERO_BUFFER.startswith(piece):
-            self._pending_zeroes += len(piece)
+        if chunk is ZERO_BUFFER or ZERO_BUFFER.startswith(chunk):
+            self._pending_zeroes += len(chunk)
             return self.flush() if self._pending_zeroes >= _MAX_PENDING_ZEROES else b""
-        return self.flush() + FRAME_HEADER.pack(DATA_FRAME, len(piece)) + piece
+        return self.flush() + FRAME_HEADER.pack(DATA_FRAME, len(chunk)) + chunk
 
     def flush(self) -> bytes:
         count, self._pending_zeroes = self._pending_zeroes, 0
@@ -44,7 +44,7 @@ def decode_frames(read: Callable[[int], bytes]) -> Iterator[bytes]:
             yield from iter_zeroes(count, ZERO_BUFFER)
 
 
-def iter_zeroes(count: int, piece: bytes) -> Iterator[bytes]:
-    """Yield `count` zero bytes by repeating the all-zero buffer `piece`."""
-    for left in range(count, 0, -len(piece)):
-        yield piece[:left]  # a full slice is not copied
+def iter_zeroes(count: int, buffer: bytes) -> Iterator[bytes]:
+    """Yield `count` zero bytes by repeating the all-zero buffer `buffer`."""
+    for remaining in range(count, 0, -len(buffer)):
+        yield buffer[:remaining]  # a full slice is not copied

@@ -58,13 +58,13 @@ class GarbageCollector:
 
     async def clean_up_on_start(self) -> None:
         """Remove uploads and temporary layers left by a crash, then everything that is unreferenced."""
-        halves = self._layout.blobs.glob(".*.new")  # partially written blobs
-        for folder in (*self._layout.layers.glob("tmp-*"), *self._layout.uploads.iterdir(), *halves):
-            await remove_tree(folder)
-        known = {self._layout.layer(layer.chain) for layer in self._layers.all()}
-        for folder in self._layout.layers.iterdir():
-            if folder not in known and folder.name not in ("l", "init"):
-                await remove_tree(folder)
+        partials = self._layout.blobs.glob(".*.new")  # partially written blobs
+        for path in (*self._layout.layers.glob("tmp-*"), *self._layout.uploads.iterdir(), *partials):
+            await remove_tree(path)
+        layer_dirs = {self._layout.layer(layer.chain) for layer in self._layers.all()}
+        for path in self._layout.layers.iterdir():
+            if path not in layer_dirs and path.name not in ("l", "init"):
+                await remove_tree(path)
         self.leases.expire()
         await self.collect()
 
@@ -80,9 +80,9 @@ class GarbageCollector:
 
     async def collect(self, *, cached: bool = False) -> list[str]:
         """Remove unreferenced data, including the cache if `cached` is set. Return the removed chain ids, highest first."""
-        removed, graves = self._detach(everything=cached)
-        if graves:
-            await remove_tree(*graves)
+        removed, trash = self._detach(everything=cached)
+        if trash:
+            await remove_tree(*trash)
         return removed
 
     def _detach(self, *, everything: bool) -> tuple[list[str], list[Path]]:
@@ -90,21 +90,21 @@ class GarbageCollector:
         live = set(self._live_chains())
         dead = [layer for layer in self._layers.all() if layer.chain not in live and layer.chain not in self._pins]
         dead.sort(key=lambda layer: self._depth(layer.chain), reverse=True)
-        graves = [self._layers.detach(layer.chain) for layer in dead]
-        graves += self._detach_blobs(everything=everything)
-        return [layer.chain for layer in dead], graves
+        trash = [self._layers.detach(layer.chain) for layer in dead]
+        trash += self._detach_blobs(everything=everything)
+        return [layer.chain for layer in dead], trash
 
     def _detach_blobs(self, *, everything: bool) -> list[Path]:
         """Rename dead blobs for later removal, because unlinking a large file is slow."""
         leased, live = self.leases.leased_digests(), self._referenced_digests()
         cached = [] if everything else self._cached_blobs(live)
-        stays, room = set[Path](), self._cache_budget(cached)
+        retained, budget = set[Path](), self._cache_budget(cached)
         for blob in cached:
-            room -= blob.size
-            if room >= 0:
-                stays.add(blob.path)
+            budget -= blob.size
+            if budget >= 0:
+                retained.add(blob.path)
         dead = [
-            path for digest, path in self._layout.all_blobs() if not (self._is_needed(digest, live) or path in stays)
+            path for digest, path in self._layout.all_blobs() if not (self._is_needed(digest, live) or path in retained)
         ]
         dead += [path for digest, path in self._layout.all_partial_blobs() if not self._is_needed(digest, leased)]
         return [blob.rename(self._layout.temp_blob_path()) for blob in dead]
@@ -114,11 +114,11 @@ class GarbageCollector:
 
     def _cached_blobs(self, live: set[str]) -> list[_CachedBlob]:
         """Return the unreferenced cached blobs, most recently used first."""
-        found = []
+        blobs = []
         for digest, path in self._layout.all_blobs():
             if not self._is_needed(digest, live) and (status := path.stat()).st_mode & CACHED_MODE_BIT:
-                found.append(_CachedBlob(path, status.st_size, status.st_mtime))
-        return sorted(found, key=lambda blob: blob.used, reverse=True)
+                blobs.append(_CachedBlob(path, status.st_size, status.st_mtime))
+        return sorted(blobs, key=lambda blob: blob.used, reverse=True)
 
     def _cache_budget(self, cached: list[_CachedBlob]) -> int:
         """Return the total bytes that cached blobs are allowed to use."""
@@ -139,8 +139,8 @@ class GarbageCollector:
         for record in self._roots.records():
             yield from record.chains
         yield from self.leases.leased_digests()
-        for keeper in self.layer_root_providers:
-            yield from keeper()
+        for provider in self.layer_root_providers:
+            yield from provider()
 
     def _live_blobs(self) -> Iterator[str]:
         for stored in self._catalog:
@@ -150,8 +150,8 @@ class GarbageCollector:
         for layer in self._layers.all():
             yield layer.digest
         yield from self._catalog.referenced_digests()
-        for keeper in self.blob_root_providers:
-            yield from keeper()
+        for provider in self.blob_root_providers:
+            yield from provider()
 
 
 class PullLeases:
@@ -180,14 +180,14 @@ class PullLeases:
 
     def expire(self) -> bool:
         """Release idle leases older than `_LEASE_TTL`, and return whether there were any."""
-        old = [file for file in self._idle_lease_files() if time.time() - file.stat().st_mtime > _LEASE_TTL]
-        for file in old:
+        expired = [file for file in self._idle_lease_files() if time.time() - file.stat().st_mtime > _LEASE_TTL]
+        for file in expired:
             file.unlink()
-        return bool(old)
+        return bool(expired)
 
     def leased_digests(self) -> set[str]:
         """Return all leased chain ids and digests."""
-        found: set[str] = set()
+        digests: set[str] = set()
         for file in self._layout.leases.glob("*.json"):
-            found.update(msgspec.json.decode(file.read_bytes(), type=list[str]))
-        return found
+            digests.update(msgspec.json.decode(file.read_bytes(), type=list[str]))
+        return digests

@@ -22,12 +22,12 @@ _INIT_FILES = (".dockerenv", "dev/console", "etc/hostname", "etc/hosts", "etc/re
 
 def make_init_layer(layout: StorageLayout) -> None:
     """Create the init layer. This runs at every start, which also repairs a partially created one."""
-    folder = layout.layers / INIT_LINK
+    root = layout.layers / INIT_LINK
     for name in ("", *_INIT_DIRECTORIES):
-        (folder / name).mkdir(mode=0o755, exist_ok=True)
+        (root / name).mkdir(mode=0o755, exist_ok=True)
     for name in _INIT_FILES:
-        (folder / name).touch(mode=0o755)
-    mtab = folder / "etc" / "mtab"
+        (root / name).touch(mode=0o755)
+    mtab = root / "etc" / "mtab"
     if not mtab.is_symlink():
         mtab.symlink_to("/proc/mounts")
     link = layout.links / INIT_LINK
@@ -51,10 +51,10 @@ async def check_storage(layout: StorageLayout) -> None:
         mounter.close()
 
 
-def _probe_whiteout_support(folder: Path) -> None:
-    os.setxattr(folder, OPAQUE_XATTR, b"y")
-    os.removexattr(folder, OPAQUE_XATTR)
-    os.mknod(folder / "whiteout", stat.S_IFCHR, os.makedev(0, 0))
+def _probe_whiteout_support(directory: Path) -> None:
+    os.setxattr(directory, OPAQUE_XATTR, b"y")
+    os.removexattr(directory, OPAQUE_XATTR)
+    os.mknod(directory / "whiteout", stat.S_IFCHR, os.makedev(0, 0))
 
 
 def _storage_error_message(root: Path, error: OSError) -> str:

@@ -54,17 +54,17 @@ def _job_semaphore() -> asyncio.Semaphore:
     return _semaphores[loop]
 
 
-async def _run(do: str, source: JobInput, job: dict[str, Any]) -> Any:
-    process = await _start({"do": do, **job}, source)
+async def _run(kind: str, source: JobInput, job: dict[str, Any]) -> Any:
+    process = await _start({"do": kind, **job}, source)
     try:
         if source is None or isinstance(source, Path):
-            answer = await _read_result(process)
+            result = await _read_result(process)
         else:
-            answer = await _feed_and_read_result(process, _encode_frames(source) if job.get("frames") else source)
+            result = await _feed_and_read_result(process, _encode_frames(source) if job.get("frames") else source)
         await process.wait()
     finally:
         await _kill_and_wait(process)
-    return answer
+    return result
 
 
 @asynccontextmanager
@@ -102,17 +102,17 @@ async def _spawn(job: dict[str, Any], stdin: int) -> Process:
 async def _feed_and_read_result(process: Process, source: AsyncIterator[bytes]) -> Any:
     """Write the source to the child while awaiting its result, because it may reject the input at any point."""
     failures: list[errors.ShoalError] = []
-    answer: Any = None
+    result: Any = None
     async with asyncio.TaskGroup() as group:
-        writing = group.create_task(_write_input(process, source, failures))
+        writer = group.create_task(_write_input(process, source, failures))
         try:
-            answer = await _read_result(process)
+            result = await _read_result(process)
         except errors.ShoalError as error:
             failures.append(error)
-        writing.cancel()
+        writer.cancel()
     if failures:
         raise failures[0]
-    return answer
+    return result
 
 
 async def _write_input(process: Process, source: AsyncIterator[bytes], failures: list[errors.ShoalError]) -> None:
@@ -145,19 +145,19 @@ async def read_line(stream: asyncio.StreamReader) -> bytes:
     while len(line) <= _MAX_RESPONSE_BYTES:
         try:
             return bytes(line + await stream.readuntil(b"\n"))
-        except asyncio.IncompleteReadError as end:
-            return bytes(line + end.partial)
-        except asyncio.LimitOverrunError as over:
-            line += await stream.readexactly(over.consumed)
+        except asyncio.IncompleteReadError as eof:
+            return bytes(line + eof.partial)
+        except asyncio.LimitOverrunError as overrun:
+            line += await stream.readexactly(overrun.consumed)
     raise errors.ShoalError("the process that works on the files wrote too much output")
 
 
 def parse_job_result(line: bytes) -> Any:
     """Return the result in a child's response line, or raise the error that it reports."""
-    answer = json.loads(line)
-    if "error" in answer:
-        raise _ERRORS_BY_CODE.get(answer["error"], errors.ShoalError)(answer["message"])
-    return answer["ok"]
+    response = json.loads(line)
+    if "error" in response:
+        raise _ERRORS_BY_CODE.get(response["error"], errors.ShoalError)(response["message"])
+    return response["ok"]
 
 
 def child_environment() -> dict[str, str]:
@@ -174,8 +174,8 @@ async def _read_output(process: Process) -> AsyncGenerator[bytes, None]:
             if kind == DATA_FRAME:
                 yield await process.stdout.readexactly(count)
             elif kind == ZEROES_FRAME:
-                for piece in iter_zeroes(count, _ZERO_CHUNK):
-                    yield piece
+                for chunk in iter_zeroes(count, _ZERO_CHUNK):
+                    yield chunk
                     await asyncio.sleep(0)  # yield to the loop: a fast client never blocks us
             else:  # an error response instead of a frame
                 raise errors.ShoalError(_INCOMPLETE_MESSAGE)

@@ -15,9 +15,9 @@ from worker.images.tar.extractor import ExtractOptions
 from worker.images.tar.tarformat import end_of_archive
 
 
-async def choose_layer_format(layout: StorageLayout, wanted: str) -> str:
-    """Resolve the setting `wanted` (files, erofs or auto). Raises ShoalError if erofs is requested but cannot be mounted."""
-    if wanted == FORMAT_FILES:
+async def choose_layer_format(layout: StorageLayout, setting: str) -> str:
+    """Resolve the layer-format setting (files, erofs or auto). Raises ShoalError if erofs is requested but cannot be mounted."""
+    if setting == FORMAT_FILES:
         return FORMAT_FILES
     probe = layout.create_temp_layer_dir()
     mounter = LayerMounter(layout.links)
@@ -27,7 +27,7 @@ async def choose_layer_format(layout: StorageLayout, wanted: str) -> str:
         await mounter.mount_erofs(probe / EROFS_FILENAME, probe / "diff")
         await lazy_unmount(probe / "diff")
     except OSError as error:
-        if wanted == FORMAT_EROFS:
+        if setting == FORMAT_EROFS:
             raise ShoalError(
                 f"layers as EROFS images cannot be mounted from {layout.root} ({error.strerror}): that needs Linux 6.12 with "
                 "EROFS and a folder on ext4, xfs or btrfs; start with --layer-format files, or auto"

@@ -63,55 +63,60 @@ class BlobWriter:
 
 
 def unpack_and_store_layer(
-    chunks: Iterator[bytes], folder: Path, blob: Path, options: ExtractOptions, form: str
+    chunks: Iterator[bytes], directory: Path, blob: Path, options: ExtractOptions, form: str
 ) -> LayerResult:
     """Unpack a layer with any supported compression (see `unpack_tar`) and store its archive in the new file `blob`.
 
     gzip and zstd streams are stored unchanged; others are compressed with gzip. The layer and the blob are synced before this
     returns.
     """
-    start = read_magic(chunks)
-    kept = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(start))
+    magic = read_magic(chunks)
+    media_type = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(magic))
     writer = BlobWriter(blob)
     digest = hashlib.sha256()
     raw = _tee(chunks, writer.write)
-    if kept:
-        plain = decompress(start, raw)
-        writer.write(start)
+    if media_type:
+        plain = decompress(magic, raw)
+        writer.write(magic)
     else:
-        squeeze = _gzip_writer(writer)
-        plain = _tee(decompress(start, chunks), squeeze)
-    made = unpack_tar(_tee(plain, digest.update), folder, options, form)
-    if kept:
+        compress = _gzip_writer(writer)
+        plain = _tee(decompress(magic, chunks), compress)
+    unpacked = unpack_tar(_tee(plain, digest.update), directory, options, form)
+    if media_type:
         deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
     else:
-        squeeze(b"")
+        compress(b"")
     blob_digest = writer.finish()
     return LayerResult(
-        "sha256:" + digest.hexdigest(), blob_digest, kept or GZIP_LAYER, writer.size, made.size, made.entries
+        "sha256:" + digest.hexdigest(),
+        blob_digest,
+        media_type or GZIP_LAYER,
+        writer.size,
+        unpacked.size,
+        unpacked.entries,
     )
 
 
-def unpack_layer(chunks: Iterator[bytes], folder: Path, options: ExtractOptions, form: str) -> LayerResult:
+def unpack_layer(chunks: Iterator[bytes], directory: Path, options: ExtractOptions, form: str) -> LayerResult:
     """Unpack a layer whose blob is stored by the caller."""
-    start = read_magic(chunks)
-    tally = _DigestCounter()
-    tally.write(start)
-    raw = _tee(chunks, tally.write)
+    magic = read_magic(chunks)
+    counter = _DigestCounter()
+    counter.write(magic)
+    raw = _tee(chunks, counter.write)
     digest = hashlib.sha256()
-    made = unpack_tar(_tee(decompress(start, raw), digest.update), folder, options, form)
+    unpacked = unpack_tar(_tee(decompress(magic, raw), digest.update), directory, options, form)
     deque(raw, maxlen=0)  # trailing bytes after the compressed stream are part of the blob
-    kind = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(start), PLAIN_LAYER)
+    kind = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(magic), PLAIN_LAYER)
     diff_id = "sha256:" + digest.hexdigest()
-    return LayerResult(diff_id, tally.digest, kind, tally.size, made.size, made.entries)
+    return LayerResult(diff_id, counter.digest, kind, counter.size, unpacked.size, unpacked.entries)
 
 
 def pack_layer(plain: Iterator[bytes], blob: Path) -> tuple[str, str, int]:
     """Compress a tar into the new gzip file `blob` and sync it. Return (diff id, digest, blob size)."""
     writer, digest = BlobWriter(blob), hashlib.sha256()
-    squeeze = _gzip_writer(writer)
-    deque(_tee(_tee(plain, digest.update), squeeze), maxlen=0)
-    squeeze(b"")
+    compress = _gzip_writer(writer)
+    deque(_tee(_tee(plain, digest.update), compress), maxlen=0)
+    compress(b"")
     blob_digest = writer.finish()
     return "sha256:" + digest.hexdigest(), blob_digest, writer.size
 
@@ -140,42 +145,42 @@ def read_growing_file(path: Path, announcements: int) -> Iterator[bytes]:
     """
     with open(path, "rb", buffering=0) as file, open(announcements, "rb", buffering=0, closefd=False) as lines:
         position, text = 0, b""
-        while told := lines.read(4096):
-            text = (text + told)[-64:]
-            whole = text.rpartition(b"\n")[0].rpartition(b"\n")[2]
-            while position < int(whole or 0):
-                if not (data := file.read(min(CHUNK_SIZE, int(whole) - position))):
+        while update := lines.read(4096):
+            text = (text + update)[-64:]
+            available = text.rpartition(b"\n")[0].rpartition(b"\n")[2]
+            while position < int(available or 0):
+                if not (data := file.read(min(CHUNK_SIZE, int(available) - position))):
                     raise InvalidArgument("the blob is shorter than announced")
                 position += len(data)
                 yield data
         os.fsync(file.fileno())
 
 
-def unpack_tar(plain: Iterator[bytes], folder: Path, options: ExtractOptions, form: str) -> TarExtractor | InodeTree:
-    """Unpack a tar as files in the new `folder`, or as a sibling EROFS image with `folder` as its mount point."""
+def unpack_tar(plain: Iterator[bytes], directory: Path, options: ExtractOptions, form: str) -> TarExtractor | InodeTree:
+    """Unpack a tar as files in the new `directory`, or as a sibling EROFS image with `directory` as its mount point."""
     if form == FORMAT_FILES:
-        return extract_tar(plain, folder, options)
+        return extract_tar(plain, directory, options)
     from worker.images.erofs.image import write_erofs_image
 
-    tree = write_erofs_image(plain, folder.with_name(EROFS_FILENAME), options)
-    folder.mkdir()
-    os.chown(folder, tree.root.uid, tree.root.gid)
-    folder.chmod(stat.S_IMODE(tree.root.mode))  # match the image's root while unmounted
+    tree = write_erofs_image(plain, directory.with_name(EROFS_FILENAME), options)
+    directory.mkdir()
+    os.chown(directory, tree.root.uid, tree.root.gid)
+    directory.chmod(stat.S_IMODE(tree.root.mode))  # match the image's root while unmounted
     return tree
 
 
-def extract_tar(plain: Iterator[bytes], folder: Path, options: ExtractOptions, *, new: bool = True) -> TarExtractor:
-    """Extract an uncompressed tar into `folder`, creating it if `new` is set, and sync it to disk."""
+def extract_tar(plain: Iterator[bytes], directory: Path, options: ExtractOptions, *, new: bool = True) -> TarExtractor:
+    """Extract an uncompressed tar into `directory`, creating it if `new` is set, and sync it to disk."""
     if new:
-        folder.mkdir(mode=0o755)
-    root = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        directory.mkdir(mode=0o755)
+    root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        with TarExtractor(root, options) as applier:
-            applier.extract(TarSource(plain))
+        with TarExtractor(root, options) as extractor:
+            extractor.extract(TarSource(plain))
         syncfs(root)
     finally:
         os.close(root)
-    return applier
+    return extractor
 
 
 def read_chunks(file: int) -> Iterator[bytes]:
@@ -185,10 +190,10 @@ def read_chunks(file: int) -> Iterator[bytes]:
 
 def read_magic(chunks: Iterator[bytes]) -> bytes:
     """Return enough bytes to detect the compression, or b"" for an empty archive."""
-    start = b""
-    while len(start) < _MAGIC_LENGTH and (more := next(chunks, b"")):
-        start += more
-    return start
+    magic = b""
+    while len(magic) < _MAGIC_LENGTH and (chunk := next(chunks, b"")):
+        magic += chunk
+    return magic
 
 
 def _tee(chunks: Iterator[bytes], sink: Callable[[bytes], Any]) -> Iterator[bytes]:

@@ -88,91 +88,96 @@ class LayerStore:
         """Return the directory with the layer's files. For an EROFS layer, it is populated only while mounted."""
         return self._layout.diff_dir(chain)
 
-    async def extract(self, hold: PinSet, parent: str, source: JobInput, *, diff_id: str = "") -> Layer:
-        """Create a layer from `source` (a tar, optionally compressed) on top of the chain `parent`, which `hold` must pin.
+    async def extract(self, pins: PinSet, parent: str, source: JobInput, *, diff_id: str = "") -> Layer:
+        """Create a layer from `source` (a tar, optionally compressed) on top of the chain `parent`, which `pins` must pin.
 
         The new layer is pinned too. Raises InvalidArgument if it does not match `diff_id`.
         """
-        return await self._create_with_job(hold, "layer", parent, source, diff_id, max_bytes=self._layout.free_bytes())
+        return await self._create_with_job(pins, "layer", parent, source, diff_id, max_bytes=self._layout.free_bytes())
 
     async def commit(self, hold: PinSet, parent: str, upper: Path) -> Layer:
         """Create a layer from an overlay's upper directory."""
         return await self._create_with_job(hold, "commit", parent, None, "", upper=str(upper))
 
     async def extract_download(
-        self, hold: PinSet, parent: str, blob: Path, growth: AsyncIterator[bytes], *, digest: str, diff_id: str
+        self, pins: PinSet, parent: str, blob: Path, sizes: AsyncIterator[bytes], *, digest: str, diff_id: str
     ) -> Layer:
         """Create a layer from a blob that is still downloading to the file `blob`, then move that file into the store.
 
-        `growth` reports how many bytes are available (see `read_growing_file`). Raises DigestMismatch if they do not match
+        `sizes` reports how many bytes are available (see `read_growing_file`). Raises DigestMismatch if they do not match
         `digest`.
         """
-        room = self._layout.free_bytes()
+        free = self._layout.free_bytes()
         return await self._create_with_job(
-            hold, "pulled", parent, growth, diff_id, digest=digest, blob=str(blob), max_bytes=room
+            pins, "pulled", parent, sizes, diff_id, digest=digest, blob=str(blob), max_bytes=free
         )
 
     async def _create_with_job(
-        self, hold: PinSet, job: str, parent: str, source: JobInput, diff_id: str, *, digest: str = "", **options: Any
+        self, pins: PinSet, job: str, parent: str, source: JobInput, diff_id: str, *, digest: str = "", **options: Any
     ) -> Layer:
         with translate_disk_full("the layer"):
-            folder = self._layout.create_temp_layer_dir()
+            temp_dir = self._layout.create_temp_layer_dir()
         try:
-            options = {"folder": str(folder / "diff"), "blob": str(folder / "blob"), "form": self._format, **options}
-            made = await run_job(job, source, **options)
-            if digest and made["digest"] != digest:
+            options = {
+                "folder": str(temp_dir / "diff"),
+                "blob": str(temp_dir / "blob"),
+                "form": self._format,
+                **options,
+            }
+            result = await run_job(job, source, **options)
+            if digest and result["digest"] != digest:
                 raise DigestMismatch(
-                    f"filesystem layer verification failed for digest {digest}: the content is {made['digest']}"
+                    f"filesystem layer verification failed for digest {digest}: the content is {result['digest']}"
                 )
-            if diff_id and made["diff_id"] != diff_id:
-                raise InvalidArgument(f"a layer's content is {made['diff_id']}, but its image says {diff_id}")
-            chain = _chain_id(parent, made["diff_id"])
-            about = {"chain": chain, "parent": parent, "link": self.new_link_name(), "form": self._format}
-            layer = msgspec.convert({**made, **about}, Layer)
-            hold.add(chain, layer.digest)
+            if diff_id and result["diff_id"] != diff_id:
+                raise InvalidArgument(f"a layer's content is {result['diff_id']}, but its image says {diff_id}")
+            chain = _chain_id(parent, result["diff_id"])
+            fields = {"chain": chain, "parent": parent, "link": self.new_link_name(), "form": self._format}
+            layer = msgspec.convert({**result, **fields}, Layer)
+            pins.add(chain, layer.digest)
             with translate_disk_full("the layer"):
-                return await self._install(folder, layer, Path(options["blob"]))
+                return await self._install(temp_dir, layer, Path(options["blob"]))
         finally:
-            if folder.exists():
-                await remove_tree(folder)
+            if temp_dir.exists():
+                await remove_tree(temp_dir)
 
-    async def adopt_extracted(self, hold: PinSet, parent: str, diff: Path, blob: Path, made: dict[str, Any]) -> Layer:
+    async def adopt_extracted(self, pins: PinSet, parent: str, diff: Path, blob: Path, fields: dict[str, Any]) -> Layer:
         """Create a layer by moving the extracted directory `diff` and its packed `blob` into the store.
 
-        Both must already be synced to disk. If the layer exists, neither is moved. `made` has the keys diff_id, digest, blob_size
+        Both must already be synced to disk. If the layer exists, neither is moved. `fields` has the keys diff_id, digest, blob_size
         and size.
         """
-        chain = _chain_id(parent, made["diff_id"])
-        hold.add(chain, made["digest"])
+        chain = _chain_id(parent, fields["diff_id"])
+        pins.add(chain, fields["digest"])
         if chain in self._layers:
             return self._layers[chain]
         layer = msgspec.convert(
-            {**made, "chain": chain, "parent": parent, "media_type": GZIP_LAYER, "link": self.new_link_name()}, Layer
+            {**fields, "chain": chain, "parent": parent, "media_type": GZIP_LAYER, "link": self.new_link_name()}, Layer
         )
         with translate_disk_full("the layer"):
-            folder = self._layout.create_temp_layer_dir()
+            temp_dir = self._layout.create_temp_layer_dir()
             try:
-                os.rename(diff, folder / "diff")
-                return await self._install(folder, layer, blob)
+                os.rename(diff, temp_dir / "diff")
+                return await self._install(temp_dir, layer, blob)
             finally:
-                if folder.exists():
-                    await remove_tree(folder)
+                if temp_dir.exists():
+                    await remove_tree(temp_dir)
 
-    async def _install(self, folder: Path, layer: Layer, blob: Path) -> Layer:
+    async def _install(self, temp_dir: Path, layer: Layer, blob: Path) -> Layer:
         """Rename a finished layer into place. If the same layer is created concurrently, the first one wins."""
-        await asyncio.to_thread(self._write_blob_and_record, folder, layer, blob)
+        await asyncio.to_thread(self._write_blob_and_record, temp_dir, layer, blob)
         if layer.chain in self._layers:
             return self._layers[layer.chain]
         os.symlink(f"../{layer.chain.removeprefix('sha256:')}/diff", self._layout.links / layer.link)
-        os.rename(folder, self._layout.layer(layer.chain))
+        os.rename(temp_dir, self._layout.layer(layer.chain))
         self._layers[layer.chain] = layer
         await asyncio.to_thread(sync_directory, self._layout.layers)
         return layer
 
-    def _write_blob_and_record(self, folder: Path, layer: Layer, blob: Path) -> None:
+    def _write_blob_and_record(self, temp_dir: Path, layer: Layer, blob: Path) -> None:
         os.rename(blob, self._layout.blob(layer.digest))
         sync_directory(self._layout.blobs)
-        write_file(folder / "layer.json", msgspec.json.encode(layer))
+        write_file(temp_dir / "layer.json", msgspec.json.encode(layer))
 
     def new_link_name(self) -> str:
         """Return an unused short link name."""
@@ -183,10 +188,10 @@ class LayerStore:
     def detach(self, chain: str) -> Path:
         """Remove the layer from the store immediately, and return a directory for the caller to delete."""
         layer = self._layers.pop(chain)
-        grave = self._layout.temp_layer_path()
-        os.rename(self._layout.layer(chain), grave)
+        trash = self._layout.temp_layer_path()
+        os.rename(self._layout.layer(chain), trash)
         (self._layout.links / layer.link).unlink(missing_ok=True)
-        return grave
+        return trash
 
 
 def _chain_id(parent: str, diff_id: str) -> str:

@@ -41,7 +41,7 @@ class StorageLayout:
         self.rootfs = root / "rootfs"
 
     def create_directories(self) -> None:
-        for folder in (
+        for directory in (
             self.blobs,
             self.records,
             self.uploads,
@@ -50,7 +50,7 @@ class StorageLayout:
             self.links,
             self.rootfs,
         ):
-            folder.mkdir(parents=True, exist_ok=True, mode=0o711)
+            directory.mkdir(parents=True, exist_ok=True, mode=0o711)
         for link in (self.root / "overlay2", self.root / "image" / "overlay2" / "layerdb" / "mounts"):
             link.parent.mkdir(parents=True, exist_ok=True, mode=0o711)
             with suppress(FileExistsError):
@@ -76,14 +76,14 @@ class StorageLayout:
         return self.layers / chain.removeprefix("sha256:")
 
     def create_upload_dir(self) -> Path:
-        folder = self.temp_blob_path()
-        folder.mkdir(mode=0o700)
-        return folder
+        path = self.temp_blob_path()
+        path.mkdir(mode=0o700)
+        return path
 
     def create_temp_layer_dir(self) -> Path:
-        folder = self.temp_layer_path()
-        folder.mkdir(mode=0o711)
-        return folder
+        path = self.temp_layer_path()
+        path.mkdir(mode=0o711)
+        return path
 
     def diff_dir(self, chain: str) -> Path:
         return self.layer(chain) / "diff"
@@ -105,14 +105,14 @@ class StorageLayout:
 
 
 @contextmanager
-def translate_disk_full(what: str) -> Iterator[None]:
+def translate_disk_full(subject: str) -> Iterator[None]:
     """Translate ENOSPC and EDQUOT into a user-facing NoSpace error."""
     try:
         yield
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise NoSpace(
-                f"no space left on the disk for {what}: remove what is not needed (shoal system prune)"
+                f"no space left on the disk for {subject}: remove what is not needed (shoal system prune)"
             ) from None
         raise
 
@@ -122,7 +122,7 @@ async def remove_tree(*paths: Path) -> None:
     process = await asyncio.create_subprocess_exec(
         "rm", "-rf", "--one-file-system", "--", *map(str, paths), stderr=asyncio.subprocess.PIPE
     )
-    _, complaint = await process.communicate()
+    _, stderr = await process.communicate()
     if process.returncode:
-        why = complaint.decode(errors="replace").strip() or f"rm ended with {process.returncode}"
-        raise ShoalError(f"removing files failed: {why}")
+        reason = stderr.decode(errors="replace").strip() or f"rm ended with {process.returncode}"
+        raise ShoalError(f"removing files failed: {reason}")

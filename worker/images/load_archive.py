@@ -85,9 +85,9 @@ class ImageArchive:
 
     def verified_blob(self, digest: str) -> Path:
         """Return the file of an OCI layout blob. Raises InvalidArgument if its content does not match `digest`."""
-        path, found = self.member(_blob_name(digest))
-        if found != digest:
-            raise InvalidArgument(f"the image archive is damaged: the content of {digest} is {found}")
+        path, actual = self.member(_blob_name(digest))
+        if actual != digest:
+            raise InvalidArgument(f"the image archive is damaged: the content of {digest} is {actual}")
         return path
 
     def read_json(self, name: str) -> bytes:
@@ -110,29 +110,29 @@ class ImageLoader:
         self._components = parts
 
     async def load(
-        self, hold: PinSet, body: AsyncIterator[bytes], wanted: Callable[[ImageConfig], bool]
+        self, pins: PinSet, body: AsyncIterator[bytes], accept: Callable[[ImageConfig], bool]
     ) -> AsyncGenerator[LoadProgress | LoadedImage, None]:
         """Load an archive. Raises InvalidArgument if it is invalid; images loaded before a bad layer are kept."""
-        folder = self._components.layout.create_upload_dir()
+        tmp = self._components.layout.create_upload_dir()
         try:
-            index = await run_job("members", body, folder=str(folder), max_bytes=self._components.layout.free_bytes())
-            archive = ImageArchive(folder, index)
-            for candidate in _select_images(read_archived_images(archive), wanted):
+            index = await run_job("members", body, folder=str(tmp), max_bytes=self._components.layout.free_bytes())
+            archive = ImageArchive(tmp, index)
+            for candidate in _select_images(read_archived_images(archive), accept):
                 layers: list[Layer] = []
-                async for progress in self._load_layers(hold, archive, candidate, layers):
+                async for progress in self._load_layers(pins, archive, candidate, layers):
                     yield progress
-                image = await self._components.add_image(hold, candidate.config, layers, manifest=candidate.manifest)
+                image = await self._components.add_image(pins, candidate.config, layers, manifest=candidate.manifest)
                 yield LoadedImage(image.id, candidate.names)
         finally:
-            await remove_tree(folder)
+            await remove_tree(tmp)
 
     async def _load_layers(
-        self, hold: PinSet, archive: ImageArchive, candidate: ArchivedImage, layers: list[Layer]
+        self, pins: PinSet, archive: ImageArchive, candidate: ArchivedImage, layers: list[Layer]
     ) -> AsyncIterator[LoadProgress]:
         """Append the image's layers to `layers`, lowest first, extracting only those that are not stored yet."""
         diff_ids = candidate.diff_ids
         for diff_id, chain, name in zip(diff_ids, chain_ids(diff_ids), candidate.members, strict=True):
-            hold.add(chain)
+            pins.add(chain)
             if chain in self._components.layers:
                 layers.append(self._components.layers.get(chain))
                 continue
@@ -140,16 +140,16 @@ class ImageLoader:
             size = file.stat().st_size
             yield LoadProgress(diff_id, 0, size)
             parent = layers[-1].chain if layers else ""
-            layers.append(await self._components.layers.extract(hold, parent, file, diff_id=diff_id))
+            layers.append(await self._components.layers.extract(pins, parent, file, diff_id=diff_id))
             yield LoadProgress(diff_id, size, size)
 
 
-def _select_images(candidates: Sequence[ArchivedImage], wanted: Callable[[ImageConfig], bool]) -> list[ArchivedImage]:
-    """Return the candidates that `wanted` accepts. Raises NotFound if it rejects all of them."""
-    chosen = [candidate for candidate in candidates if wanted(parse_config(candidate.config))]
-    if candidates and not chosen:
+def _select_images(candidates: Sequence[ArchivedImage], accept: Callable[[ImageConfig], bool]) -> list[ArchivedImage]:
+    """Return the accepted candidates. Raises NotFound if all of them are rejected."""
+    selected = [candidate for candidate in candidates if accept(parse_config(candidate.config))]
+    if candidates and not selected:
         raise NotFound("the archive holds no image for the platform that was asked for")
-    return chosen
+    return selected
 
 
 def read_archived_images(archive: ImageArchive) -> list[ArchivedImage]:
@@ -180,8 +180,8 @@ def _from_oci(archive: ImageArchive, entry: Descriptor) -> ArchivedImage:
     manifest = _decode(data, Manifest)
     if manifest.config.media_type not in CONFIG_TYPES:
         raise InvalidArgument(f"the archive holds a {manifest.config.media_type!r}, which is no container image")
-    for part in (manifest.config, *manifest.layers):
-        archive.verified_blob(part.digest)
+    for blob in (manifest.config, *manifest.layers):
+        archive.verified_blob(blob.digest)
     members = [_blob_name(layer.digest) for layer in manifest.layers]
     return ArchivedImage(
         archive.read_json(_blob_name(manifest.config.digest)), members, _annotated_references(entry), data

@@ -9,32 +9,32 @@ from worker.images.catalog import StoredImage
 from worker.images.components import ImageComponents
 
 
-def manifest_descriptor(parts: ImageComponents, stored: StoredImage) -> dict[str, Any]:
+def manifest_descriptor(components: ImageComponents, stored: StoredImage) -> dict[str, Any]:
     """Return the OCI descriptor of the image's manifest."""
     return {
         "mediaType": stored.manifest.media_type,
         "digest": stored.record.manifest,
-        "size": parts.blobs.path(stored.record.manifest).stat().st_size,
+        "size": components.blobs.path(stored.record.manifest).stat().st_size,
     }
 
 
 def image_platform(stored: StoredImage) -> dict[str, str]:
     config = stored.config
-    found = {"architecture": config.architecture, "os": config.os or "linux", "os.version": config.os_version}
-    return {name: text for name, text in (found | {"variant": config.variant}).items() if text}
+    fields = {"architecture": config.architecture, "os": config.os or "linux", "os.version": config.os_version}
+    return {name: text for name, text in (fields | {"variant": config.variant}).items() if text}
 
 
-def identity_field(parts: ImageComponents, stored: StoredImage) -> dict[str, Any]:
+def identity_field(components: ImageComponents, stored: StoredImage) -> dict[str, Any]:
     """Return the `Identity` field, which lists the repositories the image was pulled from or pushed to, or {} if there are none."""
-    names = dict.fromkeys(name.name for name in parts.catalog.references(stored.id) if name.digest)
+    names = dict.fromkeys(name.name for name in components.catalog.references(stored.id) if name.digest)
     return {"Identity": {"Pull": [{"Repository": name} for name in names]}} if names else {}
 
 
-def manifest_summary(parts: ImageComponents, stored: StoredImage, containers: Sequence[str]) -> dict[str, Any]:
+def manifest_summary(components: ImageComponents, stored: StoredImage, containers: Sequence[str]) -> dict[str, Any]:
     """Return the Engine API's manifest summary for the image's single manifest. Sizes are in bytes."""
-    target = manifest_descriptor(parts, stored)
+    target = manifest_descriptor(components, stored)
     content = target["size"] + stored.manifest.config.size + sum(layer.size for layer in stored.manifest.layers)
-    unpacked = parts.catalog.size(stored)
+    unpacked = components.catalog.size(stored)
     return {
         "ID": stored.record.manifest,
         "Descriptor": target | {"platform": image_platform(stored)},
@@ -45,6 +45,6 @@ def manifest_summary(parts: ImageComponents, stored: StoredImage, containers: Se
             "Platform": image_platform(stored),
             "Containers": list(containers),
             "Size": {"Unpacked": unpacked},
-            **identity_field(parts, stored),
+            **identity_field(components, stored),
         },
     }

@@ -46,19 +46,23 @@ class LayerMounter:
         unshare(CLONE_FS)
         os.chdir(self._links)
 
-    async def mount(self, folder: Path, layers: Sequence[str], label: str = "") -> None:
-        """Mount `folder`/upper over `layers` (short names, highest first) at `folder`/merged, with the SELinux `label` on all files."""
+    async def mount(self, directory: Path, layers: Sequence[str], label: str = "") -> None:
+        """Mount `directory`/upper over `layers` (short names, highest first) at `directory`/merged, with the SELinux `label` on
+        all files.
+        """
         if len(layers) > MAX_LAYERS:
             raise InvalidArgument(f"the image has {len(layers) - 1} layers; at most {MAX_LAYERS - 1} can be stacked")
-        near = os.path.relpath(folder, self._links)
-        options = f"lowerdir={':'.join(layers)},upperdir={near}/upper,workdir={near}/work,{_OVERLAY_OPTIONS}{context_mount_option(label)}"
-        await self._mount("overlay", folder / "merged", f"{near}/merged", "overlay", 0, options)
+        rel = os.path.relpath(directory, self._links)
+        options = f"lowerdir={':'.join(layers)},upperdir={rel}/upper,workdir={rel}/work,{_OVERLAY_OPTIONS}{context_mount_option(label)}"
+        await self._mount("overlay", directory / "merged", f"{rel}/merged", "overlay", 0, options)
 
-    async def mount_idmapped(self, folder: Path, layers: Sequence[str], users: UserNamespace, label: str = "") -> None:
+    async def mount_idmapped(
+        self, directory: Path, layers: Sequence[str], users: UserNamespace, label: str = ""
+    ) -> None:
         """Mount an overlay for a container that has its own user namespace."""
-        await self._run_on_thread(folder / "merged", self._mount_idmapped, folder, layers, users, label)
+        await self._run_on_thread(directory / "merged", self._mount_idmapped, directory, layers, users, label)
 
-    def _mount_idmapped(self, folder: Path, layers: Sequence[str], users: UserNamespace, label: str) -> None:
+    def _mount_idmapped(self, directory: Path, layers: Sequence[str], users: UserNamespace, label: str) -> None:
         """Stack the overlay on temporary idmapped mounts. overlayfs cannot map ids itself, but it keeps its layers after they
         are detached.
         """
@@ -66,13 +70,13 @@ class LayerMounter:
         with TemporaryDirectory(dir=users.namespace_path.parent, prefix="layers-") as stage:
             points = [str(number) for number in range(len(layers))]
             try:
-                for point, source in zip([*points, "own"], [*layers, str(folder)], strict=True):
+                for point, source in zip([*points, "own"], [*layers, str(directory)], strict=True):
                     os.mkdir(f"{stage}/{point}")
                     move_mount(users.open_idmapped_mount(source), f"{stage}/{point}")
                 os.chdir(stage)
                 options = f"lowerdir={':'.join(points)},upperdir=own/upper,workdir=own/work,{_OVERLAY_OPTIONS}{context_mount_option(label)}"
                 with as_fs_user(*users.ids):
-                    mount("overlay", str(folder / "merged"), "overlay", 0, options)
+                    mount("overlay", str(directory / "merged"), "overlay", 0, options)
             finally:
                 os.chdir(self._links)
                 for name in os.listdir(stage):
@@ -87,18 +91,18 @@ class LayerMounter:
         await self._run_on_thread(point, mount, source, *arguments)
 
     async def _run_on_thread(self, point: Path, function: Callable[..., None], *arguments: Any) -> None:
-        done = asyncio.get_running_loop().run_in_executor(self._thread, function, *arguments)
+        future = asyncio.get_running_loop().run_in_executor(self._thread, function, *arguments)
         try:
-            await asyncio.shield(done)
+            await asyncio.shield(future)
         except asyncio.CancelledError:
             # The thread cannot be canceled, so wait for it and undo the mount to avoid leaking it.
-            await asyncio.wait([done])
-            if not done.exception():
+            await asyncio.wait([future])
+            if not future.exception():
                 await lazy_unmount(point)
             raise
 
-    async def unmount(self, folder: Path) -> None:
-        await lazy_unmount(folder / "merged")
+    async def unmount(self, directory: Path) -> None:
+        await lazy_unmount(directory / "merged")
 
     def close(self) -> None:
         self._thread.shutdown()
@@ -109,9 +113,9 @@ async def lazy_unmount(point: Path) -> None:
     await asyncio.to_thread(unmount, str(point), MNT_DETACH | UMOUNT_NOFOLLOW)
 
 
-def mounts_below(folder: Path) -> list[Path]:
-    """Return the mount points under `folder` from the kernel's mount table, most recent first."""
-    prefix = f"{folder.resolve()}/"
+def mounts_below(directory: Path) -> list[Path]:
+    """Return the mount points under `directory` from the kernel's mount table, most recent first."""
+    prefix = f"{directory.resolve()}/"
     points = []
     with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as table:
         for line in table:

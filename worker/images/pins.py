@@ -33,8 +33,8 @@ class PinRegistry:
     @contextmanager
     def pin_scope(self) -> Iterator[PinSet]:
         """Yield a pin set that is released when the block exits."""
-        hold = PinSet(self._counts)
+        pins = PinSet(self._counts)
         try:
-            yield hold
+            yield pins
         finally:
-            hold.release()
+            pins.release()

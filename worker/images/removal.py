@@ -64,9 +64,9 @@ class ImageRemover:
     def _untag_unused(self, stored: StoredImage, used: Collection[Reference], outcome: RemovalResult) -> None:
         """Remove the tags that no container was created from, but always keep at least one tag."""
         tags = [reference for reference in self._catalog.references(stored.id) if reference.tag]
-        kept = [reference for reference in tags if reference in used] or tags[-1:]
+        keep = [reference for reference in tags if reference in used] or tags[-1:]
         for reference in tags:
-            if reference not in kept:
+            if reference not in keep:
                 self._untag(stored, reference, outcome)
                 self._untag_orphaned_digests(stored, reference, outcome)
 
@@ -83,9 +83,9 @@ class ImageRemover:
 
     def _untag_orphaned_digests(self, stored: StoredImage, reference: Reference, outcome: RemovalResult) -> None:
         """Remove a repository's digest references once its last tag is removed."""
-        same = [other for other in self._catalog.references(stored.id) if other.name == reference.name]
-        if not any(other.tag for other in same):
-            for other in same:
+        siblings = [other for other in self._catalog.references(stored.id) if other.name == reference.name]
+        if not any(other.tag for other in siblings):
+            for other in siblings:
                 self._untag(stored, other, outcome)
 
     def _untag_by_id(self, stored: StoredImage, outcome: RemovalResult, force: bool) -> None:
@@ -129,8 +129,8 @@ class ImageRemover:
                 reason = f"image is being used by running container {user[:12]}"
                 raise self._conflict(image, "cannot be forced", reason)
 
-    def _conflict(self, image: str, how: str, why: str) -> Conflict:
-        return Conflict(f"conflict: unable to delete {_short_id(image)} ({how}) - {why}", ("image", image))
+    def _conflict(self, image: str, hint: str, reason: str) -> Conflict:
+        return Conflict(f"conflict: unable to delete {_short_id(image)} ({hint}) - {reason}", ("image", image))
 
     def _untag(self, stored: StoredImage, reference: Reference, outcome: RemovalResult) -> None:
         self._catalog.untag(reference)

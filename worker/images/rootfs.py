@@ -64,19 +64,19 @@ class RootfsManager:
 
     async def start_up(self) -> None:
         """Recover writable layers and mounts, and clean up incomplete ones left by a crash."""
-        for folder in self._layout.rootfs.iterdir():
-            record = folder / _RECORD_FILE
-            if record.exists() and not folder.name.startswith("tmp-"):
-                self._records[folder.name] = msgspec.json.decode(record.read_bytes(), type=RootfsRecord)
+        for directory in self._layout.rootfs.iterdir():
+            record = directory / _RECORD_FILE
+            if record.exists() and not directory.name.startswith("tmp-"):
+                self._records[directory.name] = msgspec.json.decode(record.read_bytes(), type=RootfsRecord)
         for point in mounts_below(self._layout.rootfs):
             if point.parent.name in self._records:
                 self._mounted.add(point.parent.name)
             else:
                 await self._mounter.unmount(point.parent)
         await self.erofs_mounts.start_up(self._records[container].chains for container in self._mounted)
-        for folder in self._layout.rootfs.iterdir():
-            if folder.name not in self._records:
-                await remove_tree(folder)
+        for directory in self._layout.rootfs.iterdir():
+            if directory.name not in self._records:
+                await remove_tree(directory)
 
     def close(self) -> None:
         self._mounter.close()
@@ -98,12 +98,12 @@ class RootfsManager:
 
     def overlay_dirs(self, container: str) -> dict[str, str]:
         """Return the overlay's directories. MergedDir has content only while mounted."""
-        folder, chains = self._container_dir(container), reversed(self.record(container).chains)
+        directory, chains = self._container_dir(container), reversed(self.record(container).chains)
         return {
             "LowerDir": ":".join(str(self._layers.diff_dir(chain)) for chain in chains),
-            "MergedDir": str(folder / "merged"),
+            "MergedDir": str(directory / "merged"),
             "UpperDir": str(self.upper_dir(container)),
-            "WorkDir": str(folder / "work"),
+            "WorkDir": str(directory / "work"),
         }
 
     async def prepare(self, container: str, stored: StoredImage | None, *, bare: bool = False, label: str = "") -> Path:
@@ -126,27 +126,27 @@ class RootfsManager:
         return self._container_dir(container) / "merged"
 
     def _create_directories(self, record: RootfsRecord) -> None:
-        folder = self._container_dir(record.container)
-        aside = folder.with_name(f"tmp-{record.container}")
-        shutil.rmtree(aside, ignore_errors=True)
-        aside.mkdir(mode=0o711)
+        directory = self._container_dir(record.container)
+        staging = directory.with_name(f"tmp-{record.container}")
+        shutil.rmtree(staging, ignore_errors=True)
+        staging.mkdir(mode=0o711)
         for name in ("diff", "work", "merged"):
-            (aside / name).mkdir(mode=0o755)
-        (aside / "upper").symlink_to("diff")
-        write_in_place(aside / _MOUNT_ID_FILE, record.container.encode(), 0o644)
+            (staging / name).mkdir(mode=0o755)
+        (staging / "upper").symlink_to("diff")
+        write_in_place(staging / _MOUNT_ID_FILE, record.container.encode(), 0o644)
         if record.chains:
             top = os.stat(self._layers.diff_dir(record.chains[-1]))
-            os.chown(aside / "upper", top.st_uid, top.st_gid)
-            os.chmod(aside / "upper", stat.S_IMODE(top.st_mode))
-        write_file(aside / _RECORD_FILE, msgspec.json.encode(record))
-        os.rename(aside, folder)
-        sync_directory(folder.parent)
+            os.chown(staging / "upper", top.st_uid, top.st_gid)
+            os.chmod(staging / "upper", stat.S_IMODE(top.st_mode))
+        write_file(staging / _RECORD_FILE, msgspec.json.encode(record))
+        os.rename(staging, directory)
+        sync_directory(directory.parent)
 
     async def inherit_writable_layer(self, container: str, other: str) -> None:
         """Move the writable layer of the stopped container `other` to `container`, leaving `other` with an empty one."""
         async with self._locks[other]:
-            before, now = self._records.get(other), self.record(container)
-            if before and (before.chains, before.image) == (now.chains, now.image) and not self._is_mounted(other):
+            old, new = self._records.get(other), self.record(container)
+            if old and (old.chains, old.image) == (new.chains, new.image) and not self._is_mounted(other):
                 with translate_disk_full("the container's files"):
                     await asyncio.to_thread(_move_upper_dir, self.upper_dir(other), self.upper_dir(container))
 
@@ -208,10 +208,10 @@ class RootfsManager:
                 await self._delete_directory(container)
 
     async def _delete_directory(self, container: str) -> None:
-        folder = self._container_dir(container)
-        grave = folder.with_name(f"tmp-{container}-gone")
-        os.rename(folder, grave)
-        await remove_tree(grave)
+        directory = self._container_dir(container)
+        trash = directory.with_name(f"tmp-{container}-gone")
+        os.rename(directory, trash)
+        await remove_tree(trash)
 
     @asynccontextmanager
     async def lower_dirs(self, container: str) -> AsyncIterator[Sequence[Path]]:
@@ -222,20 +222,20 @@ class RootfsManager:
 
     def mounted_user_namespace(self, container: str) -> UserNamespace | None:
         """Return the user namespace of the mounted root, or None if the mount shows on-disk ids."""
-        folder = self._container_dir(container)
-        same = os.stat(folder / "merged").st_uid == os.stat(folder / "upper").st_uid
-        return None if same else self._users_of(container)
+        directory = self._container_dir(container)
+        unmapped = os.stat(directory / "merged").st_uid == os.stat(directory / "upper").st_uid
+        return None if unmapped else self._users_of(container)
 
     async def _mount(self, record: RootfsRecord, users: UserNamespace | None = None) -> None:
         links = [self._layers.get(chain).link for chain in reversed(record.chains)]
         await self.erofs_mounts.acquire(record.chains)
         try:
             lowest = [] if record.bare and links else [INIT_LINK]
-            folder = self._container_dir(record.container)
+            directory = self._container_dir(record.container)
             if users is None:
-                await self._mounter.mount(folder, [*links, *lowest], record.label)
+                await self._mounter.mount(directory, [*links, *lowest], record.label)
             else:
-                await self._mounter.mount_idmapped(folder, [*links, *lowest], users, record.label)
+                await self._mounter.mount_idmapped(directory, [*links, *lowest], users, record.label)
         except BaseException:
             await self.erofs_mounts.release(record.chains)
             raise
@@ -251,10 +251,10 @@ class RootfsManager:
         return self._layout.rootfs / container
 
 
-def _move_upper_dir(folder: Path, unused: Path) -> None:
-    found = os.stat(folder)
-    shutil.rmtree(unused)
-    os.rename(folder, unused)
-    folder.mkdir()
-    os.chown(folder, found.st_uid, found.st_gid)
-    os.chmod(folder, stat.S_IMODE(found.st_mode))
+def _move_upper_dir(source: Path, target: Path) -> None:
+    status = os.stat(source)
+    shutil.rmtree(target)
+    os.rename(source, target)
+    source.mkdir()
+    os.chown(source, status.st_uid, status.st_gid)
+    os.chmod(source, stat.S_IMODE(status.st_mode))

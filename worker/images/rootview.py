@@ -60,8 +60,8 @@ def _bind_mount(root: int, bind: dict[str, Any]) -> None:
         source = _open_source(bind)
     except FileNotFoundError:
         return  # a missing source is reported when the container starts
-    folder = stat.S_ISDIR(os.fstat(source).st_mode)
-    target = _ensure_mount_point(root, bind["target"].strip("/"), folder=folder)
+    is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
+    target = _ensure_mount_point(root, bind["target"].strip("/"), folder=is_dir)
     mount(f"/proc/self/fd/{source}", f"/proc/self/fd/{target}", flags=MS_BIND | MS_REC)
     os.close(target)
     os.close(source)

@@ -28,25 +28,25 @@ class SaveSelection:
 
     def add(self, stored: StoredImage, references: Sequence[Reference]) -> None:
         self.images[stored.id] = stored
-        known = self.names.setdefault(stored.id, [])
-        known.extend(reference for reference in references if reference not in known)
+        names = self.names.setdefault(stored.id, [])
+        names.extend(reference for reference in references if reference not in names)
 
 
-async def save_images(parts: ImageComponents, selection: SaveSelection) -> AsyncGenerator[bytes, None]:
+async def save_images(components: ImageComponents, selection: SaveSelection) -> AsyncGenerator[bytes, None]:
     """Stream the archive. All blobs stay pinned until it is complete, so a concurrent removal cannot corrupt it."""
-    with parts.pins.pin_scope() as hold:
+    with components.pins.pin_scope() as pins:
         times: dict[str, float] = {}  # blob mtime: creation time of the first image that uses it
         for stored in selection.images.values():
             created = stored.config.created
             for digest in _blob_digests(stored):
                 times.setdefault(digest, created.timestamp() if created else 0)
-        hold.add(*times)
-        for folder in ("blobs/", "blobs/sha256/"):
-            yield encode_header(TarEntry(folder, DIRECTORY, 0o755))
+        pins.add(*times)
+        for directory in ("blobs/", "blobs/sha256/"):
+            yield encode_header(TarEntry(directory, DIRECTORY, 0o755))
         for digest, time in times.items():
-            async for chunk in _stream_blob(parts, digest, time):
+            async for chunk in _stream_blob(components, digest, time):
                 yield chunk
-        for name, content in _index_files(parts, selection).items():
+        for name, content in _index_files(components, selection).items():
             data = msgspec.json.encode(content)
             yield encode_header(TarEntry(name, size=len(data))) + data + padding(len(data))
         yield end_of_archive()
@@ -56,8 +56,8 @@ def _blob_digests(stored: StoredImage) -> list[str]:
     return [stored.id, *(layer.digest for layer in stored.manifest.layers), stored.record.manifest]
 
 
-async def _stream_blob(parts: ImageComponents, digest: str, time: float) -> AsyncIterator[bytes]:
-    with parts.blobs.path(digest).open("rb") as file:
+async def _stream_blob(components: ImageComponents, digest: str, time: float) -> AsyncIterator[bytes]:
+    with components.blobs.path(digest).open("rb") as file:
         size = os.fstat(file.fileno()).st_size
         yield encode_header(TarEntry(_blob_name(digest), size=size, mtime=time))
         while data := await asyncio.to_thread(file.read, _CHUNK_SIZE):
@@ -65,7 +65,7 @@ async def _stream_blob(parts: ImageComponents, digest: str, time: float) -> Asyn
         yield padding(size)
 
 
-def _index_files(parts: ImageComponents, selection: SaveSelection) -> dict[str, Any]:
+def _index_files(components: ImageComponents, selection: SaveSelection) -> dict[str, Any]:
     manifest = [
         {
             "Config": _blob_name(stored.id),
@@ -78,15 +78,15 @@ def _index_files(parts: ImageComponents, selection: SaveSelection) -> dict[str, 
         "schemaVersion": 2,
         "mediaType": INDEX_TYPE,
         "manifests": [
-            entry for stored in selection.images.values() for entry in _index_entries(parts, stored, selection)
+            entry for stored in selection.images.values() for entry in _index_entries(components, stored, selection)
         ],
     }
     return {"oci-layout": {"imageLayoutVersion": "1.0.0"}, "index.json": index, "manifest.json": manifest}
 
 
-def _index_entries(parts: ImageComponents, stored: StoredImage, selection: SaveSelection) -> list[dict[str, Any]]:
+def _index_entries(components: ImageComponents, stored: StoredImage, selection: SaveSelection) -> list[dict[str, Any]]:
     """Return one index entry per reference, as the OCI layout requires."""
-    size = parts.blobs.path(stored.record.manifest).stat().st_size
+    size = components.blobs.path(stored.record.manifest).stat().st_size
     entry = {"mediaType": stored.manifest.media_type or MANIFEST_TYPE, "digest": stored.record.manifest, "size": size}
     names = selection.names[stored.id]
     return [{**entry, "annotations": _annotations(name)} for name in names] or [entry]

@@ -55,14 +55,14 @@ class LocalImages:
 
     async def start_up(self) -> None:
         """Load the store and clean up after a crash. Raises ShoalError if the storage directory is unsuitable."""
-        parts = self.components
-        parts.layout.create_directories()
-        make_init_layer(parts.layout)
-        await check_storage(parts.layout)
-        parts.layers.start_up(await choose_layer_format(parts.layout, self._format))
-        parts.catalog.start_up()
-        await parts.roots.start_up()
-        await parts.garbage.clean_up_on_start()
+        components = self.components
+        components.layout.create_directories()
+        make_init_layer(components.layout)
+        await check_storage(components.layout)
+        components.layers.start_up(await choose_layer_format(components.layout, self._format))
+        components.catalog.start_up()
+        await components.roots.start_up()
+        await components.garbage.clean_up_on_start()
 
     async def close(self) -> None:
         """Stop the mount thread. Containers keep their mounts."""
@@ -110,16 +110,16 @@ class LocalImages:
 
     async def usage(self, container_id: str) -> tuple[int, int]:
         record = self.components.roots.record(container_id)
-        own = await asyncio.to_thread(diff.disk_usage, self.components.roots.upper_dir(container_id))
-        return own, own + sum(self.components.layers.get(chain).size for chain in record.chains)
+        rw_size = await asyncio.to_thread(diff.disk_usage, self.components.roots.upper_dir(container_id))
+        return rw_size, rw_size + sum(self.components.layers.get(chain).size for chain in record.chains)
 
     async def commit(
         self, container_id: str, config: ContainerConfig, *, tag: str = "", comment: str = "", author: str = ""
     ) -> Image:
         reference = parse_reference(tag).with_default_tag() if tag else None
-        with self.components.pins.pin_scope() as hold:
+        with self.components.pins.pin_scope() as pins:
             stored = await creation.commit_container(
-                self.components, hold, container_id, config, comment=comment, author=author
+                self.components, pins, container_id, config, comment=comment, author=author
             )
             if reference:
                 self.tag(stored, reference)
@@ -148,11 +148,11 @@ class LocalImages:
         return users
 
     async def load(
-        self, body: AsyncIterator[bytes], wanted: Callable[[ImageConfig], bool] = lambda _: True
+        self, body: AsyncIterator[bytes], accept: Callable[[ImageConfig], bool] = lambda _: True
     ) -> AsyncGenerator[LoadProgress | LoadedImage, None]:
-        """Load the images that `wanted` accepts from an archive, yielding progress. Existing tags move to the loaded images."""
-        with self.components.pins.pin_scope() as hold:
-            async with aclosing(ImageLoader(self.components).load(hold, body, wanted)) as steps:
+        """Load the accepted images from an archive, yielding progress. Existing tags move to the loaded images."""
+        with self.components.pins.pin_scope() as pins:
+            async with aclosing(ImageLoader(self.components).load(pins, body, accept)) as steps:
                 async for step in steps:
                     if isinstance(step, LoadedImage):
                         self._tag_loaded_image(step)
@@ -172,9 +172,9 @@ class LocalImages:
         message: str = "",
         platform: tuple[str, str, str] | None = None,
     ) -> Image:
-        with self.components.pins.pin_scope() as hold:
+        with self.components.pins.pin_scope() as pins:
             stored = await creation.import_tar(
-                self.components, hold, body, config=config or ContainerConfig(), message=message, platform=platform
+                self.components, pins, body, config=config or ContainerConfig(), message=message, platform=platform
             )
             if reference:
                 self.tag(stored, reference)

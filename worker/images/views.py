@@ -33,18 +33,18 @@ class ImageViews:
 
         `every` includes untagged parent images, `shared` computes shared sizes and `whole` adds manifests.
         """
-        chosen = sorted(self.select(filters), key=_created_at, reverse=True)
+        images = sorted(self.select(filters), key=_created_at, reverse=True)
         containers = Counter(record.image for record in self._components.roots.records())
-        holders = Counter(chain for stored in self._catalog for chain in stored.chains)
+        ref_counts = Counter(chain for stored in self._catalog for chain in stored.chains)
         parents = {stored.record.parent for stored in self._catalog}
         rows = []
-        for stored in chosen:
+        for stored in images:
             names = self._matching_references(stored, filters)
             if names is None or (not every and stored.id in parents and not self._catalog.references(stored.id)):
                 continue
             row = self._summary(stored, names, containers[stored.id])
             if shared:
-                row["SharedSize"] = sum(self._components.layers.get(c).size for c in stored.chains if holders[c] > 1)
+                row["SharedSize"] = sum(self._components.layers.get(c).size for c in stored.chains if ref_counts[c] > 1)
             if whole:
                 row |= self.manifest_fields(stored)
             rows.append(row)
@@ -127,8 +127,8 @@ class ImageViews:
         }
 
     def _graph_driver_data(self, stored: StoredImage) -> dict[str, str]:
-        folders = [str(self._components.layers.diff_dir(chain)) for chain in reversed(stored.chains)]
-        data = {"LowerDir": ":".join(folders[1:]), "UpperDir": folders[0] if folders else ""}
+        dirs = [str(self._components.layers.diff_dir(chain)) for chain in reversed(stored.chains)]
+        data = {"LowerDir": ":".join(dirs[1:]), "UpperDir": dirs[0] if dirs else ""}
         return {name: value for name, value in data.items() if value}
 
     def history(self, stored: StoredImage) -> list[dict[str, Any]]:
@@ -147,7 +147,7 @@ class ImageViews:
             for step in steps
         ]
         tags = [name.familiar for name in self._catalog.references(stored.id) if not name.digest]
-        return [{**row, **({"Id": stored.id, "Tags": tags} if not at else {})} for at, row in enumerate(reversed(rows))]
+        return [{**row, **({"Id": stored.id, "Tags": tags} if not i else {})} for i, row in enumerate(reversed(rows))]
 
     def disk_usage(self) -> dict[str, Any]:
         """Return the images section of GET /system/df. Sizes are bytes of unpacked layers plus cached blobs."""

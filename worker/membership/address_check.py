@@ -56,14 +56,14 @@ async def check_advertised_address(
     host, port = split_host_port(identity.advertise)
     if not _is_missing(host, interfaces):
         return AddressCheckResult(identity)
-    manages = identity.role == "manager"
-    if manages and await holder(identity.advertise) == identity.node_id:
+    is_manager = identity.role == "manager"
+    if is_manager and await holder(identity.advertise) == identity.node_id:
         return AddressCheckResult(identity, _clone_message(identity), double=True)
     if identity.address_kind == ADDRESS_EXTERNAL:
         return AddressCheckResult(identity)
-    if not manages:
-        own = await source(identity.managers)
-        return AddressCheckResult(_with_advertise_address(identity, join_host_port(own, port)) if own else identity)
+    if not is_manager:
+        local = await source(identity.managers)
+        return AddressCheckResult(_with_advertise_address(identity, join_host_port(local, port)) if local else identity)
     if identity.address_kind != ADDRESS_AUTOMATIC:
         return AddressCheckResult(
             identity, _lost_address_message(host, "it was set by --advertise-addr, so no other one is chosen")
@@ -84,9 +84,9 @@ async def probe_manager_id(address: str, context: ssl.SSLContext) -> str:
     with suppress(OSError, TimeoutError):
         async with asyncio.timeout(PROBE_TIMEOUT):
             _, writer = await asyncio.open_connection(host, port, ssl=context, server_hostname=SERVER_NAME)
-        found = peer_from_certificate(writer.get_extra_info("ssl_object").getpeercert())
+        peer = peer_from_certificate(writer.get_extra_info("ssl_object").getpeercert())
         writer.transport.abort()
-        return found.node_id if found else ""
+        return peer.node_id if peer else ""
     return ""
 
 
@@ -100,7 +100,7 @@ async def find_source_address(managers: Sequence[str]) -> str:
 
 def _same_ip_version(host: str, interfaces: Interfaces) -> Interfaces:
     """Keep only the addresses of the same IP version as `host`. An IPv4 address may be missing briefly, and few nodes may reach IPv6."""
-    return {name: [a for a in listed if (":" in str(a)) == (":" in host)] for name, listed in interfaces.items()}
+    return {name: [a for a in ips if (":" in str(a)) == (":" in host)] for name, ips in interfaces.items()}
 
 
 def _is_missing(host: str, interfaces: Interfaces) -> bool:
@@ -124,9 +124,9 @@ def _clone_message(identity: Identity) -> str:
     )
 
 
-def _lost_address_message(host: str, why: str) -> str:
+def _lost_address_message(host: str, reason: str) -> str:
     return (
-        f"the address {host}, at which the other nodes look for this manager, is not on this machine any more: {why}. Give it "
+        f"the address {host}, at which the other nodes look for this manager, is not on this machine any more: {reason}. Give it "
         "back, or let the node leave and join again with another --advertise-addr"
     )
 
@@ -136,11 +136,11 @@ def list_host_addresses(bridge: str) -> dict[str, list[rtnl.Address]]:
 
     Container interfaces are excluded, as is the default bridge, whose name is `bridge`.
     """
-    found: dict[str, list[rtnl.Address]] = {}
+    by_name: dict[str, list[rtnl.Address]] = {}
     with NetlinkSocket() as sock:
         names = rtnl.link_names(sock)
         for index, address in rtnl.list_addresses(sock):
             name = names.get(index, "")
             if name and name != bridge and not is_container_interface(name) and not address.is_loopback:
-                found.setdefault(name, []).append(address)
-    return {name: sorted(listed, key=lambda address: address.version) for name, listed in found.items()}
+                by_name.setdefault(name, []).append(address)
+    return {name: sorted(ips, key=lambda address: address.version) for name, ips in by_name.items()}

@@ -40,8 +40,8 @@ def resolve_node_addresses(
     `best` is the host to advertise if the options leave that open.
     """
     listening = listen_address(listen, interfaces)
-    free = not advertise and _is_unspecified(listening)
-    advertised = advertise_address((best if free else "") or advertise, listening, interfaces)
+    automatic = not advertise and _is_unspecified(listening)
+    advertised = advertise_address((best if automatic else "") or advertise, listening, interfaces)
     if _is_unspecified(listening) and ":" in split_host_port(advertised)[0]:
         # listening on all addresses must then include IPv6
         listening = join_host_port("::", split_host_port(listening)[1])
@@ -49,7 +49,7 @@ def resolve_node_addresses(
         listen=listening,
         advertise=advertised,
         data_path=host_address(data_path, interfaces, "--data-path-addr"),
-        kind=ADDRESS_AUTOMATIC if free else _classify_address(advertised, interfaces),
+        kind=ADDRESS_AUTOMATIC if automatic else _classify_address(advertised, interfaces),
     )
 
 
@@ -66,13 +66,13 @@ def source_address_for(host: str, port: int) -> str:
         ) from None
 
 
-def validate_addresses(where: NodeAddresses) -> None:
+def validate_addresses(addrs: NodeAddresses) -> None:
     """Raise InvalidArgument if the listen address is not local, or the advertised host does not resolve. This blocks on DNS."""
-    if _try_bind(where.listen) == errno.EADDRNOTAVAIL:
+    if _try_bind(addrs.listen) == errno.EADDRNOTAVAIL:
         raise InvalidArgument(
-            f"--listen-addr: this machine does not have the address {split_host_port(where.listen)[0]}"
+            f"--listen-addr: this machine does not have the address {split_host_port(addrs.listen)[0]}"
         )
-    host = split_host_port(where.advertise)[0]
+    host = split_host_port(addrs.advertise)[0]
     try:
         socket.getaddrinfo(host, None)
     except (OSError, UnicodeError):
@@ -108,8 +108,8 @@ def split_host_port(text: str, port: int = DEFAULT_MANAGER_PORT) -> tuple[str, i
         number = rest.removeprefix(":") or number
     elif text.count(":") == 1:
         host, _, number = text.partition(":")
-    strange = not host or "/" in host or (":" in host and not _is_ip(host))
-    if strange or not number.isdecimal() or not 0 < int(number) < 65536:
+    invalid = not host or "/" in host or (":" in host and not _is_ip(host))
+    if invalid or not number.isdecimal() or not 0 < int(number) < 65536:
         raise InvalidArgument(f"invalid address {text!r}: write ADDRESS or ADDRESS:PORT")
     return host, int(number)
 
@@ -131,17 +131,17 @@ def with_listen_port(address: str, listen: str) -> str:
     return join_host_port(split_host_port(address)[0], split_host_port(listen)[1])
 
 
-def listen_address(wish: str, interfaces: Interfaces) -> str:
+def listen_address(value: str, interfaces: Interfaces) -> str:
     """Return the HOST:PORT to listen on. Raises InvalidArgument."""
-    host, port = split_host_port(wish or f"0.0.0.0:{DEFAULT_MANAGER_PORT}")
+    host, port = split_host_port(value or f"0.0.0.0:{DEFAULT_MANAGER_PORT}")
     return join_host_port(_interface_address(host, interfaces) or _parse_ip(host, "--listen-addr"), port)
 
 
-def advertise_address(wish: str, listen: str, interfaces: Interfaces) -> str:
+def advertise_address(value: str, listen: str, interfaces: Interfaces) -> str:
     """Return the HOST:PORT at which other nodes reach this one. Raises InvalidArgument if it is unusable or ambiguous."""
     _, listen_port = split_host_port(listen)
-    if wish:
-        host, port = split_host_port(wish, listen_port)
+    if value:
+        host, port = split_host_port(value, listen_port)
         host = _interface_address(host, interfaces) or host
         if host in ("0.0.0.0", "::"):
             raise InvalidArgument(
@@ -153,18 +153,18 @@ def advertise_address(wish: str, listen: str, interfaces: Interfaces) -> str:
     return join_host_port(sole_host_address(interfaces), listen_port)
 
 
-def host_address(wish: str, interfaces: Interfaces, option: str) -> str:
+def host_address(value: str, interfaces: Interfaces, option: str) -> str:
     """Resolve an IP address or interface name to an address; "" is returned unchanged. Raises InvalidArgument."""
-    return wish and (_interface_address(wish, interfaces) or _parse_ip(wish, option))
+    return value and (_interface_address(value, interfaces) or _parse_ip(value, option))
 
 
 def all_addresses(interfaces: Interfaces) -> set[object]:
-    return {address for listed in interfaces.values() for address in listed}
+    return {address for ips in interfaces.values() for address in ips}
 
 
 def _classify_address(advertise: str, interfaces: Interfaces) -> str:
-    own = {str(address) for address in all_addresses(interfaces)}
-    return ADDRESS_LOCAL if split_host_port(advertise)[0] in own else ADDRESS_EXTERNAL
+    local = {str(address) for address in all_addresses(interfaces)}
+    return ADDRESS_LOCAL if split_host_port(advertise)[0] in local else ADDRESS_EXTERNAL
 
 
 def _is_unspecified(listen: str) -> bool:
@@ -172,8 +172,8 @@ def _is_unspecified(listen: str) -> bool:
 
 
 def _interface_address(name: str, interfaces: Interfaces) -> str:
-    listed = interfaces.get(name)
-    return str(listed[0]) if listed else ""
+    ips = interfaces.get(name)
+    return str(ips[0]) if ips else ""
 
 
 def _parse_ip(host: str, option: str) -> str:
@@ -185,8 +185,8 @@ def _parse_ip(host: str, option: str) -> str:
 
 def sole_host_address(interfaces: Interfaces) -> str:
     """Return the host's only address, preferring IPv4. Raises InvalidArgument if there are none or several."""
-    found = [(str(address), name) for name, listed in interfaces.items() for address in listed]
-    preferred = [pair for pair in found if ":" not in pair[0]] or found
+    candidates = [(str(address), name) for name, listed in interfaces.items() for address in listed]
+    preferred = [pair for pair in candidates if ":" not in pair[0]] or candidates
     if len(preferred) == 1:
         return preferred[0][0]
     if not preferred:

@@ -67,18 +67,18 @@ class UserAuthenticator:
 
     async def issue_ticket(self, token: str, address: str) -> str:
         """Issue a ticket for one request to `address` by the token's user. Raises Unauthorized or Unavailable."""
-        shown = await self.authenticate_token(token)
+        auth = await self.authenticate_token(token)
         ticket, key = tickets.new_ticket(address)
-        await self._call_ticket_api("PUT", key, shown.digest)
+        await self._call_ticket_api("PUT", key, auth.digest)
         return ticket
 
     async def _call_ticket_api(self, method: str, key: str, digest: bytes = b"") -> bytes:
         self._manager.require_local_manager()
         return await self._manager.call(method, tickets.TICKETS_PATH.format(key=key), digest, wait=False)
 
-    async def _authenticate(self, digest: bytes, what: str) -> AuthenticatedUser:
-        if refusal := self._membership.no_manager_reason():
-            raise Unavailable(f"only managers know the cluster's users. {refusal}")
+    async def _authenticate(self, digest: bytes, kind: str) -> AuthenticatedUser:
+        if reason := self._membership.no_manager_reason():
+            raise Unavailable(f"only managers know the cluster's users. {reason}")
         try:
             async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
                 await self._cache_current.wait()
@@ -87,36 +87,36 @@ class UserAuthenticator:
                 "this node's manager is away, or out of touch with the others: until it is back, nobody can tell here who "
                 "the cluster's users are. Use another manager's node, or try again"
             ) from None
-        user, shown = self._credentials.get(digest) or (None, None)
-        if user is None or shown is None or shown.until <= time.time():
+        user, credential = self._credentials.get(digest) or (None, None)
+        if user is None or credential is None or credential.until <= time.time():
             raise Unauthorized(
-                f"this {what} is no user's of the cluster, or has ended: an admin renews it by `shoal user renew`"
+                f"this {kind} is no user's of the cluster, or has ended: an admin renews it by `shoal user renew`"
             )
-        self._record_use(user, shown)
+        self._record_use(user, credential)
         return AuthenticatedUser(user, digest)
 
     async def issue_dashboard_token(self, token: str) -> str:
         """Exchange a token for a dashboard token, which expires a few hours after its last use. Raises Unauthorized or Unavailable."""
         user, digest = await self.authenticate_token(token)
-        answer = await self._manager.call(
+        response = await self._manager.call(
             "POST", users_api.DASHBOARD_TOKEN_PATH, users_api.DashboardTokenRequest(user.id, digest), wait=False
         )
-        made = msgspec.json.decode(answer, type=users_api.DashboardToken).token
-        await self._wait_for_token(made)
-        return made or token
+        issued = msgspec.json.decode(response, type=users_api.DashboardToken).token
+        await self._wait_for_token(issued)
+        return issued or token
 
     async def get_oidc_provider(self) -> bytes:
         """Return the OIDC provider (users.Provider) as JSON. Raises Unavailable."""
         self._manager.require_local_manager()
         return await self._manager.call("GET", users_api.PROVIDER_PATH)
 
-    async def sign_in(self, asked: users_api.SignInRequest) -> users_api.SignInResponse:
+    async def sign_in(self, request: users_api.SignInRequest) -> users_api.SignInResponse:
         """Sign in with the OIDC provider's response. Raises Unauthorized, Forbidden or Unavailable."""
         self._manager.require_local_manager()
-        answer = await self._manager.call("POST", users_api.PROVIDER_PATH, asked, wait=False)
-        made = msgspec.json.decode(answer, type=users_api.SignInResponse)
-        await self._wait_for_token(made.token)
-        return made
+        body = await self._manager.call("POST", users_api.PROVIDER_PATH, request, wait=False)
+        response = msgspec.json.decode(body, type=users_api.SignInResponse)
+        await self._wait_for_token(response.token)
+        return response
 
     async def _wait_for_token(self, token: str) -> None:
         """Wait until a new token is in the cache, so that it can be used immediately."""
@@ -132,21 +132,21 @@ class UserAuthenticator:
             "DELETE", users_api.DASHBOARD_TOKEN_PATH, users_api.DashboardTokenRequest(user.id, digest), wait=False
         )
 
-    def _record_use(self, user: UserRecord, shown: CredentialDigest) -> None:
+    def _record_use(self, user: UserRecord, credential: CredentialDigest) -> None:
         """Queue a usage report for the credential, unless one was sent recently."""
         now = asyncio.get_running_loop().time()
         if (
-            time.time() - shown.noted > users_api.USE_REPORT_INTERVAL
-            and now - self._last_report_times.get(shown.digest, -users_api.USE_REPORT_INTERVAL)
+            time.time() - credential.noted > users_api.USE_REPORT_INTERVAL
+            and now - self._last_report_times.get(credential.digest, -users_api.USE_REPORT_INTERVAL)
             >= users_api.USE_REPORT_INTERVAL
         ):
-            self._unreported_uses.setdefault(user.id, set()).add(shown.digest)
+            self._unreported_uses.setdefault(user.id, set()).add(credential.digest)
 
     async def _report_uses(self) -> None:
         """Report recently used credentials to the manager. An open connection counts as use."""
-        for passed, _ in self._connections.values():
-            if known := self._credentials.get(passed.digest):
-                self._record_use(*known)
+        for auth, _ in self._connections.values():
+            if entry := self._credentials.get(auth.digest):
+                self._record_use(*entry)
         if not self._unreported_uses:
             return
         used, self._unreported_uses = self._unreported_uses, {}
@@ -155,18 +155,18 @@ class UserAuthenticator:
             digest: at for digest, at in self._last_report_times.items() if now - at < users_api.USE_REPORT_INTERVAL
         }
         self._last_report_times |= {digest: now for digests in used.values() for digest in digests}
-        told = users_api.CredentialUseReport({id: [*digests] for id, digests in used.items()})
+        report = users_api.CredentialUseReport({id: [*digests] for id, digests in used.items()})
         with suppress(ShoalError):
-            await self._manager.call("POST", users_api.CREDENTIAL_USE_PATH, told, wait=False)
+            await self._manager.call("POST", users_api.CREDENTIAL_USE_PATH, report, wait=False)
 
     @contextmanager
-    def track_connection(self, shown: AuthenticatedUser, transport: asyncio.WriteTransport | None) -> Iterator[None]:
+    def track_connection(self, auth: AuthenticatedUser, transport: asyncio.WriteTransport | None) -> Iterator[None]:
         """Track an open connection, so that it is aborted as soon as the user's credential or permissions change."""
         if transport is None:
             yield
             return
-        key = id(place := (shown, transport))
-        self._connections[key] = place
+        key = id(entry := (auth, transport))
+        self._connections[key] = entry
         try:
             yield
         finally:
@@ -176,16 +176,16 @@ class UserAuthenticator:
         """Follow the manager's stream of user updates."""
         clock = asyncio.get_running_loop().time
         while True:
-            manages = self._membership.runs_manager
-            if manages:
+            is_manager = self._membership.runs_manager
+            if is_manager:
                 with suppress(aiohttp.ClientError, OSError, ShoalError, TimeoutError, msgspec.DecodeError):
                     async with asyncio.timeout(CACHE_STALE_TIMEOUT) as limit, self._monitor_freshness(limit):
                         async for line in self._manager.stream_lines(users_api.USERS_PATH):
                             self._apply_update(_decode(line))
             self._cache_current.clear()
             if clock() - self._last_confirmed_time >= CACHE_STALE_TIMEOUT:
-                self._abort_connections_unless(lambda shown: False)
-            await asyncio.sleep(RECONNECT_DELAY if manages else FRESHNESS_POLL_INTERVAL)
+                self._abort_connections_unless(lambda auth: False)
+            await asyncio.sleep(RECONNECT_DELAY if is_manager else FRESHNESS_POLL_INTERVAL)
 
     @asynccontextmanager
     async def _monitor_freshness(self, limit: asyncio.Timeout) -> AsyncIterator[None]:
@@ -215,33 +215,33 @@ class UserAuthenticator:
                 task.cancel()
             await asyncio.wait(tasks)
 
-    def _apply_update(self, told: users_api.UsersUpdate) -> None:
-        for id in [*self._users] if told.all else (*told.gone, *(user.id for user in told.users)):
-            if known := self._users.pop(id, None):
-                for shown in known.shown:
-                    self._credentials.pop(shown.digest, None)
-        for user in told.users:
+    def _apply_update(self, update: users_api.UsersUpdate) -> None:
+        for id in [*self._users] if update.all else (*update.gone, *(user.id for user in update.users)):
+            if previous := self._users.pop(id, None):
+                for credential in previous.shown:
+                    self._credentials.pop(credential.digest, None)
+        for user in update.users:
             self._users[user.id] = user
-            self._credentials |= {shown.digest: (user, shown) for shown in user.shown}
+            self._credentials |= {credential.digest: (user, credential) for credential in user.shown}
         self._abort_connections_unless(self._is_still_valid)
         self._cache_updated.set()
         self._cache_updated = asyncio.Event()
-        if told.all:
+        if update.all:
             self._last_confirmed_time = asyncio.get_running_loop().time()
             self._cache_current.set()
 
-    def _is_still_valid(self, passed: AuthenticatedUser) -> bool:
-        user, shown = self._credentials.get(passed.digest) or (None, None)
+    def _is_still_valid(self, auth: AuthenticatedUser) -> bool:
+        user, credential = self._credentials.get(auth.digest) or (None, None)
         return (
             user is not None
-            and shown is not None
-            and _permissions(user) == _permissions(passed.user)
-            and shown.until > time.time()
+            and credential is not None
+            and _permissions(user) == _permissions(auth.user)
+            and credential.until > time.time()
         )
 
-    def _abort_connections_unless(self, may_stay: Callable[[AuthenticatedUser], bool]) -> None:
-        for shown, transport in self._connections.values():
-            if not may_stay(shown):
+    def _abort_connections_unless(self, keep: Callable[[AuthenticatedUser], bool]) -> None:
+        for auth, transport in self._connections.values():
+            if not keep(auth):
                 transport.abort()
 
 

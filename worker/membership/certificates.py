@@ -21,58 +21,58 @@ async def renew_identity(identity: Identity, managers: Iterable[str], cluster_ke
     """
 
     async def renew(address: str) -> Identity:
-        answer, key = await requests.renew_node_certificate(address, identity)
-        taken = with_certificate(identity, answer, key)
-        if cluster_key and taken.role == "manager" and cluster_key not in taken.known_keys:
+        response, key = await requests.renew_node_certificate(address, identity)
+        renewed = with_certificate(identity, response, key)
+        if cluster_key and renewed.role == "manager" and cluster_key not in renewed.known_keys:
             raise Unavailable("no manager that answers has the cluster's new key")
-        return taken
+        return renewed
 
     return await first_available(managers, renew)
 
 
 async def join_cluster(
-    remotes: Iterable[str], token: str, wish: JoinRequest, key: str, where: NodeAddresses
+    remotes: Iterable[str], token: str, request: JoinRequest, key: str, addrs: NodeAddresses
 ) -> tuple[Identity, str | None]:
     """Join the cluster through one of `remotes`. Return the new identity and the unlock key, if any. Raises ShoalError."""
 
     async def join(address: str) -> tuple[str, CertificateResponse]:
         root = await requests.fetch_root(address, token)
-        return address, await requests.request_join(address, root, wish)
+        return address, await requests.request_join(address, root, request)
 
-    remote, answer = await first_available(remotes, join)
-    blank = Identity(node_id=answer.node_id, managers=[remote], keys=Keys())
-    return with_certificate(with_addresses(blank, where), answer, key), answer.unlock_key
+    remote, response = await first_available(remotes, join)
+    blank = Identity(node_id=response.node_id, managers=[remote], keys=Keys())
+    return with_certificate(with_addresses(blank, addrs), response, key), response.unlock_key
 
 
-def with_addresses(identity: Identity, where: NodeAddresses) -> Identity:
+def with_addresses(identity: Identity, addrs: NodeAddresses) -> Identity:
     return replace(
         identity,
-        listen=where.listen,
-        advertise=where.advertise,
-        address_kind=where.kind,
-        data_path=where.data_path,
+        listen=addrs.listen,
+        advertise=addrs.advertise,
+        address_kind=addrs.kind,
+        data_path=addrs.data_path,
     )
 
 
-def with_certificate(identity: Identity, answer: CertificateResponse, key: str) -> Identity:
+def with_certificate(identity: Identity, response: CertificateResponse, key: str) -> Identity:
     """Return `identity` updated from a manager's response. `key` is the certificate's private key."""
-    known = identity.keys or Keys()
-    manages = answer.role == "manager"
-    cluster = (answer.cluster_key or known.cluster) if manages else b""
-    others = dict.fromkeys((*answer.other_keys, *known.others, known.cluster)) if manages else {}
+    current = identity.keys or Keys()
+    is_manager = response.role == "manager"
+    cluster = (response.cluster_key or current.cluster) if is_manager else b""
+    others = dict.fromkeys((*response.other_keys, *current.others, current.cluster)) if is_manager else {}
     keys = Keys(
         tls=key,
         cluster=cluster,
         others=[other for other in others if other not in (b"", cluster)],
-        log=(known.log or new_key()) if manages else b"",
+        log=(current.log or new_key()) if is_manager else b"",
     )
     return replace(
         identity,
-        node_id=answer.node_id,
-        cluster_id=answer.cluster_id,
-        role=answer.role,
-        certificate=answer.certificate,
-        roots=answer.roots,
-        managers=[*answer.managers] or identity.managers,
+        node_id=response.node_id,
+        cluster_id=response.cluster_id,
+        role=response.role,
+        certificate=response.certificate,
+        roots=response.roots,
+        managers=[*response.managers] or identity.managers,
         keys=keys,
     )

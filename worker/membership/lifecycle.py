@@ -52,31 +52,31 @@ class SwarmLifecycle:
 
     # -- init
 
-    async def init_cluster(self, wish: dict[str, Any]) -> str:
-        """Create a cluster and return the node ID. `wish` is the body of Docker's /swarm/init request."""
+    async def init_cluster(self, options: dict[str, Any]) -> str:
+        """Create a cluster and return the node ID. `options` is the body of Docker's /swarm/init request."""
         async with self._membership.transition_lock:
-            if wish.get("ForceNewCluster") and not self._membership.is_standalone:
-                return await self._force_new_cluster(wish)
+            if options.get("ForceNewCluster") and not self._membership.is_standalone:
+                return await self._force_new_cluster(options)
             if not self._membership.is_standalone:
                 raise Unavailable(ALREADY_IN_SWARM)
-            return await self._init_cluster(wish)
+            return await self._init_cluster(options)
 
-    async def _init_cluster(self, wish: Mapping[str, Any]) -> str:
-        where = await self._resolve_addresses(
-            *(str(wish.get(name) or "") for name in ("ListenAddr", "AdvertiseAddr", "DataPathAddr"))
+    async def _init_cluster(self, options: Mapping[str, Any]) -> str:
+        addrs = await self._resolve_addresses(
+            *(str(options.get(name) or "") for name in ("ListenAddr", "AdvertiseAddr", "DataPathAddr"))
         )
-        await self._require_port_free(where)
+        await self._require_port_free(addrs)
         await self._wait_for_standalone_cluster()
         key, csr = await asyncio.to_thread(generate_key_and_csr)
-        order = {**wish, "ListenAddr": where.listen, "AdvertiseAddr": where.advertise, "CSR": csr}
-        answer = msgspec.json.decode(await self._manager.call("POST", "/swarm/init", order), type=CertificateResponse)
-        now = self._membership.identity
-        placed = replace(certificates.with_addresses(now, where), managers=[where.advertise])
+        body = {**options, "ListenAddr": addrs.listen, "AdvertiseAddr": addrs.advertise, "CSR": csr}
+        response = msgspec.json.decode(await self._manager.call("POST", "/swarm/init", body), type=CertificateResponse)
+        current = self._membership.identity
+        updated = replace(certificates.with_addresses(current, addrs), managers=[addrs.advertise])
         await self._membership.switch_identity(
-            certificates.with_certificate(placed, answer, key), unlock_key=answer.unlock_key
+            certificates.with_certificate(updated, response, key), unlock_key=response.unlock_key
         )
         await self._wait_for_manager()
-        return now.node_id
+        return current.node_id
 
     async def _wait_for_standalone_cluster(self) -> None:
         """Wait until a newly started node has initialized its standalone cluster."""
@@ -89,21 +89,21 @@ class SwarmLifecycle:
                     except NotAcceptable:
                         await asyncio.sleep(POLL_INTERVAL)
 
-    async def _force_new_cluster(self, wish: Mapping[str, Any]) -> str:
+    async def _force_new_cluster(self, options: Mapping[str, Any]) -> str:
         """Recover from a loss of quorum by continuing as the only manager, with this manager's state."""
-        now = self._membership.identity
-        if now.role != "manager":
+        identity = self._membership.identity
+        if identity.role != "manager":
             raise Unavailable(self._membership.no_manager_reason())
-        listen, advertise = (str(wish.get(name) or "") for name in ("ListenAddr", "AdvertiseAddr"))
-        listen = now.listen if listen in ("", DEFAULT_LISTEN_ADDRESS) else listen
-        where = await self._resolve_addresses(
-            listen, advertise or addresses.with_listen_port(now.advertise, listen), now.data_path
+        listen, advertise = (str(options.get(name) or "") for name in ("ListenAddr", "AdvertiseAddr"))
+        listen = identity.listen if listen in ("", DEFAULT_LISTEN_ADDRESS) else listen
+        addrs = await self._resolve_addresses(
+            listen, advertise or addresses.with_listen_port(identity.advertise, listen), identity.data_path
         )
-        now = certificates.with_addresses(now, where)
-        await self._membership.switch_identity(replace(now, managers=[now.advertise]), force_new=True)
+        identity = certificates.with_addresses(identity, addrs)
+        await self._membership.switch_identity(replace(identity, managers=[identity.advertise]), force_new=True)
         await self._wait_for_manager()
         await self._manager.call("POST", "/shoal/v1/members/forced")
-        return now.node_id
+        return identity.node_id
 
     # -- join
 
@@ -124,27 +124,27 @@ class SwarmLifecycle:
             if not remotes:
                 raise InvalidArgument("at least 1 remote address is required to join: give a manager's HOST:PORT")
             remotes = [addresses.join_host_port(*addresses.split_host_port(remote)) for remote in remotes]
-            towards = "" if advertise else await self._source_address_for(remotes[0])
-            where = await self._resolve_addresses(listen, advertise, data_path, towards)
-            taken = await asyncio.to_thread(addresses.describe_port_conflict, where.listen)
-            joined, unlock_key = await self._request_identity(remotes, token, availability, where)
+            source = "" if advertise else await self._source_address_for(remotes[0])
+            addrs = await self._resolve_addresses(listen, advertise, data_path, source)
+            conflict = await asyncio.to_thread(addresses.describe_port_conflict, addrs.listen)
+            joined, unlock_key = await self._request_identity(remotes, token, availability, addrs)
             await self._membership.switch_identity(joined, keep_state=False, unlock_key=unlock_key)
-        if taken and self._membership.runs_manager:
-            raise Unavailable(f"this node joined as a manager. The manager starts when it can listen: {taken}")
+        if conflict and self._membership.runs_manager:
+            raise Unavailable(f"this node joined as a manager. The manager starts when it can listen: {conflict}")
         await self._wait_for_join()
 
     async def _require_no_user_objects(self, step: str = "joining") -> None:
         """Raise Conflict if the standalone cluster has user objects, which the operation would silently discard."""
         counts = {kind: await self._count_objects(kind) for kind in ("services", "networks", "configs", "secrets")}
-        if own := " and ".join(f"{count} {kind}" for kind, count in counts.items() if count):
+        if summary := " and ".join(f"{count} {kind}" for kind, count in counts.items() if count):
             raise Conflict(
-                f"this node has {own} of its own, which {step} would remove: remove them first "
+                f"this node has {summary} of its own, which {step} would remove: remove them first "
                 '("docker service rm" and its like), or drop them by "docker swarm leave --force"'
             )
 
     async def _count_objects(self, kind: str) -> int:
-        found = msgspec.json.decode(await self._manager.call("GET", f"/{kind}"))
-        return sum(not each.get("Ingress") for each in found)  # every cluster has an ingress network
+        objects = msgspec.json.decode(await self._manager.call("GET", f"/{kind}"))
+        return sum(not item.get("Ingress") for item in objects)  # every cluster has an ingress network
 
     async def _source_address_for(self, remote: str) -> str:
         """Return this host's source address for reaching a manager, which is the default advertise address."""
@@ -152,13 +152,13 @@ class SwarmLifecycle:
         return await asyncio.to_thread(addresses.source_address_for, ip, port)
 
     async def _request_identity(
-        self, remotes: Sequence[str], token: str, availability: str, where: NodeAddresses
+        self, remotes: Sequence[str], token: str, availability: str, addrs: NodeAddresses
     ) -> tuple[Identity, str | None]:
         key, csr = await asyncio.to_thread(generate_key_and_csr)
-        wish = JoinRequest(
+        request = JoinRequest(
             token=token, csr=csr, hostname=host.hostname(), availability=availability, knows=(*SUPPORTED_FEATURES,)
         )
-        return await certificates.join_cluster(remotes, token, wish, key, where)
+        return await certificates.join_cluster(remotes, token, request, key, addrs)
 
     async def _wait_for_join(self) -> None:
         try:
@@ -181,22 +181,22 @@ class SwarmLifecycle:
                 raise Unavailable(ALREADY_IN_SWARM)
             cluster_backup.read_backup_header(data)
             await self._require_no_user_objects("restoring")
-            where = await self._resolve_addresses(listen, advertise, data_path)
-            await self._require_port_free(where)
+            addrs = await self._resolve_addresses(listen, advertise, data_path)
+            await self._require_port_free(addrs)
             key, csr = await asyncio.to_thread(generate_key_and_csr)
             keys = Keys(log=new_key())
-            order = cluster_backup.PrepareRestoreRequest(
-                address=where.advertise, csr=csr, log_key=keys.log, backup=data
+            request = cluster_backup.PrepareRestoreRequest(
+                address=addrs.advertise, csr=csr, log_key=keys.log, backup=data
             )
-            asked = await self._manager.call("POST", cluster_backup.RESTORE_PATH, msgspec.msgpack.encode(order))
-            answer = msgspec.json.decode(asked, type=CertificateResponse)
-            now = self._membership.identity
-            placed = replace(certificates.with_addresses(now, where), keys=keys)
+            body = await self._manager.call("POST", cluster_backup.RESTORE_PATH, msgspec.msgpack.encode(request))
+            response = msgspec.json.decode(body, type=CertificateResponse)
+            current = self._membership.identity
+            updated = replace(certificates.with_addresses(current, addrs), keys=keys)
             await self._membership.switch_identity(
-                certificates.with_certificate(placed, answer, key), unlock_key=answer.unlock_key
+                certificates.with_certificate(updated, response, key), unlock_key=response.unlock_key
             )
             await self._wait_for_manager()
-            return now.node_id
+            return current.node_id
 
     # -- leave
 
@@ -245,14 +245,14 @@ class SwarmLifecycle:
     # -- helpers
 
     async def _resolve_addresses(self, listen: str, advertise: str, data_path: str, best: str = "") -> NodeAddresses:
-        found = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
-        where = addresses.resolve_node_addresses(listen, advertise, data_path, found, best=best)
-        await asyncio.to_thread(addresses.validate_addresses, where)
-        return where
+        interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
+        addrs = addresses.resolve_node_addresses(listen, advertise, data_path, interfaces, best=best)
+        await asyncio.to_thread(addresses.validate_addresses, addrs)
+        return addrs
 
-    async def _require_port_free(self, where: NodeAddresses) -> None:
-        if taken := await asyncio.to_thread(addresses.describe_port_conflict, where.listen):
-            raise Conflict(taken)
+    async def _require_port_free(self, addrs: NodeAddresses) -> None:
+        if conflict := await asyncio.to_thread(addresses.describe_port_conflict, addrs.listen):
+            raise Conflict(conflict)
 
     async def _wait_for_manager(self) -> None:
         """Wait until the local manager responds."""

@@ -30,9 +30,8 @@ def _never() -> bool:
 
 
 class ManagerApi:
-    """A client of the manager's API over its UNIX socket; one per daemon, used as an async context manager.
-
-    On a node without a manager only `ask_any` finds one.
+    """Calls the local manager's API over its UNIX socket. Each daemon has one, used as an async context manager.
+    On a node without a manager, only `call_any` can reach one.
     """
 
     def __init__(self, settings: Settings, membership: Membership) -> None:
@@ -56,7 +55,7 @@ class ManagerApi:
         return self._client.request(method, self._local_address, path, headers=headers, **options)
 
     async def get(self, path: str, default: Any, **params: str) -> Any:
-        """The JSON at `path`, or `default` where there is no manager here, or it does not come, or it refuses."""
+        """Return the JSON at `path`, or `default` if this node has no manager, or the manager is unreachable or returns an error."""
         if not self._membership.runs_manager:
             return default
         try:
@@ -99,8 +98,8 @@ class ManagerApi:
 
     def require_local_manager(self) -> None:
         """Raise Unavailable, with the reason, if this node has no manager."""
-        if refusal := self._membership.no_manager_reason():
-            raise Unavailable(refusal)
+        if reason := self._membership.no_manager_reason():
+            raise Unavailable(reason)
 
     @property
     def has_local_manager(self) -> bool:
@@ -127,23 +126,23 @@ class ManagerApi:
         returns whether the attempt is read-only, and can therefore be repeated after a manager restart interrupts it.
         """
         clock = asyncio.get_running_loop().time
-        patience = clock() + _MANAGER_START_TIMEOUT
+        deadline = clock() + _MANAGER_START_TIMEOUT
         while True:
             try:
                 return await attempt()
             except aiohttp.ClientConnectorError as error:
-                if refusal := self._membership.no_manager_reason():
-                    raise Unavailable(refusal) from None
-                if not again or self._membership.error or clock() > patience:
+                if reason := self._membership.no_manager_reason():
+                    raise Unavailable(reason) from None
+                if not again or self._membership.error or clock() > deadline:
                     raise _unavailable_error(error) from None
             except (aiohttp.ClientError, OSError) as error:
-                cut = isinstance(error, aiohttp.ServerDisconnectedError | OSError)
-                if not (again and cut and readable()) or clock() > patience:
+                dropped = isinstance(error, aiohttp.ServerDisconnectedError | OSError)
+                if not (again and dropped and readable()) or clock() > deadline:
                     raise _unavailable_error(error) from None
             await asyncio.sleep(_RETRY_DELAY)
 
     async def stream_lines(self, path: str) -> AsyncIterator[bytes]:
-        """Lines of an endless answer, until either side ends it."""
+        """Yield the lines of a streaming response until either side closes it."""
         async with self.request("GET", path) as response:
             async for line in response.content:
                 yield line

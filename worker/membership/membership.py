@@ -199,10 +199,10 @@ class Membership:
         Unless `keep_state` is set, the previous manager state is deleted. `unlock_key` encrypts the keys of a new node or cluster
         identity until a manager sends another one.
         """
-        another = identity.node_id != self.node_id or identity.cluster_id != self._identity.cluster_id
+        is_new = identity.node_id != self.node_id or identity.cluster_id != self._identity.cluster_id
         self._process.set_desired(None)
         await self._process.wait_stopped()  # later requests must reach the new manager
-        if another:
+        if is_new:
             self._file.unlock_key = unlock_key
             self._address_error, self._is_clone = "", False
             self._stand_in.remove()
@@ -212,7 +212,7 @@ class Membership:
             await self._save_and_wipe(identity)
         self._set_identity(identity)
         self._run_manager(force_new)
-        if another:
+        if is_new:
             self._reset_session_state()
 
     async def unlock(self, key: str) -> None:
@@ -267,11 +267,11 @@ class Membership:
                 async with self.transition_lock:
                     await self._reconcile()
                 backoff.reset()
-                wait = self._seconds_until_renewal()
+                delay = self._seconds_until_renewal()
             except (ShoalError, OSError, aiohttp.ClientError) as error:
                 log.warning("the node's certificate could not be renewed yet, trying again", error=str(error))
-                wait = backoff.next_delay()
-            await wait_wall_clock(wait, self._reconcile_needed)
+                delay = backoff.next_delay()
+            await wait_wall_clock(delay, self._reconcile_needed)
 
     async def watch_address(self) -> None:
         """Poll for changes of the host's address."""
@@ -286,64 +286,64 @@ class Membership:
             return
         client = self._tls.client
         interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
-        holder = partial(address_check.probe_manager_id, context=client)
-        found = await address_check.check_advertised_address(
-            self._identity, interfaces, holder, address_check.find_source_address
+        probe = partial(address_check.probe_manager_id, context=client)
+        result = await address_check.check_advertised_address(
+            self._identity, interfaces, probe, address_check.find_source_address
         )
-        if found.trouble and found.trouble != self._address_error:
-            log.error("the other nodes look for this node at another address", reason=found.trouble)
-        before, self._address_error, self._is_clone = self._is_clone, found.trouble, found.double
-        if found.identity != self._identity:
-            log.warning("this machine's address has changed", address=found.identity.advertise)
-            await self.switch_identity(found.identity)
-        elif before != self._is_clone:
+        if result.trouble and result.trouble != self._address_error:
+            log.error("the other nodes look for this node at another address", reason=result.trouble)
+        was_clone, self._address_error, self._is_clone = self._is_clone, result.trouble, result.double
+        if result.identity != self._identity:
+            log.warning("this machine's address has changed", address=result.identity.advertise)
+            await self.switch_identity(result.identity)
+        elif was_clone != self._is_clone:
             self._run_manager()
 
     def _seconds_until_renewal(self) -> float | None:
         """Return the seconds until the next renewal, or None if there is no certificate to renew."""
         if not self._tls or self.is_locked:
             return None
-        left = self._identity.renew_at - time.time()
-        return left if left > 0 else MIN_RENEWAL_INTERVAL
+        remaining = self._identity.renew_at - time.time()
+        return remaining if remaining > 0 else MIN_RENEWAL_INTERVAL
 
     async def _reconcile(self) -> None:
-        told = self._pending_update
+        update = self._pending_update
         if self.is_standalone:
             return
-        if told is not None:
-            await self._store_cluster_settings(told)
+        if update is not None:
+            await self._store_cluster_settings(update)
         if self.is_locked:
             return
-        due, lacking = self._identity.renew_at <= time.time(), _missing_cluster_key(told, self._identity)
-        if due or lacking or (told is not None and _requires_renewal(told, self._identity)):
-            await self._renew_certificate("" if due else lacking)
-            self._check_role(told)
+        due, missing_key = self._identity.renew_at <= time.time(), _missing_cluster_key(update, self._identity)
+        if due or missing_key or (update is not None and _requires_renewal(update, self._identity)):
+            await self._renew_certificate("" if due else missing_key)
+            self._check_role(update)
         await self._reconcile_stand_in()
-        if _missing_cluster_key(told, self._identity):
+        if _missing_cluster_key(update, self._identity):
             raise Unavailable("this manager has still to get the cluster's new key")
-        if self._pending_update is told:
+        if self._pending_update is update:
             self._pending_update = None
 
-    async def _store_cluster_settings(self, told: wire.MembershipUpdate) -> None:
+    async def _store_cluster_settings(self, update: wire.MembershipUpdate) -> None:
         """Store the manager list, trust roots and unlock key. None of these requires restarting the manager."""
-        known = replace(
+        updated = replace(
             self._identity,
-            managers=[*told.managers] or self._identity.managers,
-            roots=told.roots or self._identity.roots,
+            managers=[*update.managers] or self._identity.managers,
+            roots=update.roots or self._identity.roots,
         )
-        if (told.unlock_key or None) != self._file.unlock_key:
-            await asyncio.to_thread(self._file.lock, known, told.unlock_key)
-        if known != self._identity:
-            await self._update_in_place(known)
+        if (update.unlock_key or None) != self._file.unlock_key:
+            await asyncio.to_thread(self._file.lock, updated, update.unlock_key)
+        if updated != self._identity:
+            await self._update_in_place(updated)
 
     async def _reconcile_stand_in(self) -> None:
         """Keep a current stand-in certificate exactly while this is a manager that a restart would lock."""
-        present = self._identity.certificate
+        current = self._identity.certificate
         if self._file.unlock_key is None or not self.runs_manager:
             self._stand_in.remove()
-        elif self._stand_in.load().beside != present:
+        elif self._stand_in.load().beside != current:
             certificate, key = await requests.request_locked_certificate(f"unix://{self._settings.manager_socket}")
-            self._stand_in.save(StandInCertificate(present, certificate, key))
+            self._stand_in.save(StandInCertificate(current, certificate, key))
 
     async def _update_in_place(self, identity: Identity) -> None:
         """Save and apply an identity change that requires no restart."""
@@ -355,31 +355,31 @@ class Membership:
 
     async def _renew_certificate(self, cluster_key: str) -> None:
         # Ask the local manager last: if it was demoted, it is the last to know.
-        wanted = await certificates.renew_identity(self._identity, [*reversed(self.managers())], cluster_key)
-        log.info("the node has a new certificate", role=wanted.role)
-        if wanted.role == self._identity.role:
-            await self._update_in_place(wanted)
+        renewed = await certificates.renew_identity(self._identity, [*reversed(self.managers())], cluster_key)
+        log.info("the node has a new certificate", role=renewed.role)
+        if renewed.role == self._identity.role:
+            await self._update_in_place(renewed)
         else:
-            await self.switch_identity(wanted, keep_state=False)
+            await self.switch_identity(renewed, keep_state=False)
 
-    def _check_role(self, told: wire.MembershipUpdate | None) -> None:
-        if told is None:
+    def _check_role(self, update: wire.MembershipUpdate | None) -> None:
+        if update is None:
             return
-        if told.leaving and self._identity.role == "manager":
+        if update.leaving and self._identity.role == "manager":
             raise Unavailable("this node is to be a worker, but the other managers have not let it go yet")
-        if not told.leaving and told.role != self._identity.role:
-            raise Unavailable(f"the managers want this node as a {told.role}, but the one asked has not heard of it")
+        if not update.leaving and update.role != self._identity.role:
+            raise Unavailable(f"the managers want this node as a {update.role}, but the one asked has not heard of it")
 
 
 def _build_tls(identity: Identity) -> Tls | None:
     return Tls(identity) if identity.certificate and identity.keys is not None else None
 
 
-def _missing_cluster_key(told: wire.MembershipUpdate | None, identity: Identity) -> str:
+def _missing_cluster_key(update: wire.MembershipUpdate | None, identity: Identity) -> str:
     """Return the digest of the cluster key that this manager has yet to receive, or ""."""
-    missing = told is not None and identity.role == "manager" and told.cluster_key not in ("", *identity.known_keys)
-    return told.cluster_key if told is not None and missing else ""
+    missing = update is not None and identity.role == "manager" and update.cluster_key not in ("", *identity.known_keys)
+    return update.cluster_key if update is not None and missing else ""
 
 
-def _requires_renewal(told: wire.MembershipUpdate, identity: Identity) -> bool:
-    return told.renew or told.role != identity.role or (told.leaving and identity.role == "manager")
+def _requires_renewal(update: wire.MembershipUpdate, identity: Identity) -> bool:
+    return update.renew or update.role != identity.role or (update.leaving and identity.role == "manager")

@@ -10,14 +10,14 @@ from common.identity.certificate import Certificate, parse_pem_bundle
 
 def collect_node_certificates(identity: Identity, server: Certificate | None) -> dict[str, Certificate]:
     """Return the `node` certificate, the `ca` root that expires first, and the `server` certificate from --tls-cert, if present."""
-    found = {}
+    certs = {}
     if identity.certificate:
-        found["node"] = Certificate.from_pem(identity.certificate)
+        certs["node"] = Certificate.from_pem(identity.certificate)
     if identity.roots:
-        found["ca"] = min(map(Certificate.from_der, parse_pem_bundle(identity.roots)), key=lambda one: one.not_after)
+        certs["ca"] = min(map(Certificate.from_der, parse_pem_bundle(identity.roots)), key=lambda root: root.not_after)
     if server is not None:
-        found["server"] = server
-    return found
+        certs["server"] = server
+    return certs
 
 
 def load_server_certificate(path: str) -> Certificate | None:

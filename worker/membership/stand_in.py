@@ -36,8 +36,8 @@ class StandInFile:
         except (OSError, msgspec.DecodeError):
             return StandInCertificate()
 
-    def save(self, made: StandInCertificate) -> None:
-        write_file(self._path, msgspec.json.encode(made), durable=False)
+    def save(self, stand_in: StandInCertificate) -> None:
+        write_file(self._path, msgspec.json.encode(stand_in), durable=False)
 
     def remove(self) -> None:
         self._path.unlink(missing_ok=True)
@@ -46,7 +46,7 @@ class StandInFile:
         """Return the identity to present in TLS. A locked node presents its stand-in, if it has one."""
         if identity.keys is not None or not identity.certificate:
             return identity
-        found = self.load()
-        if found.beside != identity.certificate:
+        stand_in = self.load()
+        if stand_in.beside != identity.certificate:
             return identity
-        return replace(identity, certificate=found.certificate, keys=Keys(tls=found.key))
+        return replace(identity, certificate=stand_in.certificate, keys=Keys(tls=stand_in.key))

@@ -175,8 +175,8 @@ class ClusterNetworks(Protocol):
     def record_keys_sent(self, description: WireGuard | None) -> None:
         """Record that `description` was sent to the managers."""
 
-    def rotate_keys(self, asked: int) -> None:
-        """Start a key rotation if `asked`, the total number of rotations that users have requested, has changed."""
+    def rotate_keys(self, rotations: int) -> None:
+        """Start a key rotation if `rotations`, the total number of rotations that users have requested, has changed."""
 
     def attached_containers(self) -> Sequence[str]:
         """Return the IDs of standalone containers that have, or are requesting, an attachment to a cluster network."""

@@ -63,22 +63,22 @@ class Resource(msgspec.Struct, frozen=True, order=True):
 Facts = Mapping[Resource, str]
 
 
-def diff_facts(wanted: Facts, found: Facts) -> dict[Resource, str]:
+def diff_facts(desired: Facts, observed: Facts) -> dict[Resource, str]:
     """Return a message for each resource whose observed state differs from its desired state."""
     return {
-        thing: _describe_difference(thing.what, wanted.get(thing), found.get(thing))
-        for thing in sorted(wanted.keys() | found.keys())
-        if wanted.get(thing) != found.get(thing)
+        resource: _describe_difference(resource.what, desired.get(resource), observed.get(resource))
+        for resource in sorted(desired.keys() | observed.keys())
+        if desired.get(resource) != observed.get(resource)
     }
 
 
-def make_difference(thing: Resource, text: str, *, repaired: bool = False) -> Difference:
-    return Difference(thing=thing.what, network=thing.network, text=text, repaired=repaired)
+def make_difference(resource: Resource, text: str, *, repaired: bool = False) -> Difference:
+    return Difference(thing=resource.what, network=resource.network, text=text, repaired=repaired)
 
 
-def _describe_difference(what: str, wanted: str | None, found: str | None) -> str:
-    if found is None:
-        return f"{what} is missing" + (f": it should be {wanted}" if wanted else "")
-    if wanted is None:
-        return f"{what} should not be there" + (f": it is {found}" if found else "")
-    return f"{what} is {found or 'there'} instead of {wanted or 'there'}"
+def _describe_difference(subject: str, desired: str | None, observed: str | None) -> str:
+    if observed is None:
+        return f"{subject} is missing" + (f": it should be {desired}" if desired else "")
+    if desired is None:
+        return f"{subject} should not be there" + (f": it is {observed}" if observed else "")
+    return f"{subject} is {observed or 'there'} instead of {desired or 'there'}"

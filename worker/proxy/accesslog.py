@@ -42,12 +42,12 @@ _PROXY_FIELDS = ("%[date(0,ms)]", "%ci", "%ST", "%B", "%Ta", "%b", "%s", "%si")
 
 def log_directives() -> Iterator[str]:
     """Yield the frontend's logging directives. They must follow the rules that determine the client address."""
-    chosen = (f"%[var(txn.told_{name})]" for name in _CLIENT_FIELDS)
+    client_fields = (f"%[var(txn.told_{name})]" for name in _CLIENT_FIELDS)
     yield f'  log "fd@${{{LOG_FD_VARIABLE}}}" len {_MAX_LINE_LENGTH} format raw local0'
-    yield f"  log-format '{' '.join((*_PROXY_FIELDS, *chosen))}'"
+    yield f"  log-format '{' '.join((*_PROXY_FIELDS, *client_fields))}'"
     yield "  option dontlognull"
-    for name, kept in _CLIENT_FIELDS.items():
-        yield f"  http-request set-var(txn.told_{name}) '{kept},base64'"
+    for name, expression in _CLIENT_FIELDS.items():
+        yield f"  http-request set-var(txn.told_{name}) '{expression},base64'"
 
 
 class LogNames(msgspec.Struct, frozen=True):
@@ -62,32 +62,34 @@ class LogNames(msgspec.Struct, frozen=True):
     tasks: Mapping[str, str] = {}
 
     def with_endpoints(self, sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint]) -> LogNames:
-        there = [endpoint for endpoint in endpoints if endpoint.web]
-        backends = [backend for endpoint in there for backend in endpoint.backends]
+        routed = [endpoint for endpoint in endpoints if endpoint.web]
+        backends = [backend for endpoint in routed for backend in endpoint.backends]
         return LogNames(
-            services=_merge_keeping_removed(self.services, {one.service_id: one.service_name for one in there}),
+            services=_merge_keeping_removed(self.services, {item.service_id: item.service_name for item in routed}),
             sites={site.name: site.pools[0].service for site in sites if len(site.pools) == 1},
             tasks=_merge_keeping_removed(
-                self.tasks, {ip: one.task_id for one in backends for ip in (one.address, one.address6) if ip}
+                self.tasks, {ip: item.task_id for item in backends for ip in (item.address, item.address6) if ip}
             ),
         )
 
 
-def _merge_keeping_removed(before: Mapping[str, str], now: Mapping[str, str]) -> dict[str, str]:
-    former = [(key, value) for key, value in before.items() if key not in now]
-    return {**dict(former[-_MAX_REMOVED_NAMES:]), **now}
+def _merge_keeping_removed(before: Mapping[str, str], current: Mapping[str, str]) -> dict[str, str]:
+    removed = [(key, value) for key, value in before.items() if key not in current]
+    return {**dict(removed[-_MAX_REMOVED_NAMES:]), **current}
 
 
-def format_entry(told: bytes, known: LogNames) -> bytes:
+def format_entry(line: bytes, names: LogNames) -> bytes:
     """Convert an HAProxy log line to JSON. Return b"" for any other line, such as a connection without a request."""
-    fields = told.decode(errors="replace").split(" ")
+    fields = line.decode(errors="replace").split(" ")
     if len(fields) != len(_PROXY_FIELDS) + len(_CLIENT_FIELDS) or not fields[0].isdecimal():
         return b""
-    at, client, status, length, milliseconds, site, server, address = fields[: len(_PROXY_FIELDS)]
+    timestamp, client, status, length, milliseconds, site, server, address = fields[: len(_PROXY_FIELDS)]
     method, host, path = map(_decode_field, fields[len(_PROXY_FIELDS) :])
-    service = server.rpartition(".")[0] or known.sites.get(site, "")
-    made = {
-        "time": datetime.fromtimestamp(int(at) / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+    service = server.rpartition(".")[0] or names.sites.get(site, "")
+    entry = {
+        "time": datetime.fromtimestamp(int(timestamp) / 1000, UTC)
+        .isoformat(timespec="milliseconds")
+        .replace("+00:00", "Z"),
         "client": client,
         "method": method,
         "host": host,
@@ -95,10 +97,10 @@ def format_entry(told: bytes, known: LogNames) -> bytes:
         "status": int(status) if int(status) > 0 else CLIENT_CLOSED_STATUS,
         "bytes": int(length),
         "seconds": max(0, int(milliseconds)) / 1000,
-        "service": known.services.get(service, service),
-        "task": known.tasks.get(address, ""),
+        "service": names.services.get(service, service),
+        "task": names.tasks.get(address, ""),
     }
-    return msgspec.json.encode(made) + b"\n"
+    return msgspec.json.encode(entry) + b"\n"
 
 
 def _decode_field(field: str) -> str:
@@ -147,5 +149,5 @@ class AccessLog:
     def _read(self, pipe: int) -> None:
         with suppress(BlockingIOError):
             *lines, self._partial_line = (self._partial_line + os.read(pipe, _READ_SIZE)).split(b"\n")
-            for made in filter(None, (format_entry(told, self._names) for told in lines)):
-                self._queue.put(made)
+            for entry in filter(None, (format_entry(line, self._names) for line in lines)):
+                self._queue.put(entry)

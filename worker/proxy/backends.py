@@ -25,18 +25,18 @@ _RATE_PERIODS = {"s": "1s", "m": "1m", "h": "1h"}
 
 
 def render_http_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> str:
-    address = site.address
+    route = site.address
     return "\n".join(
         (
             f"backend {site.name}",
-            *_https_redirect_rules(address),
-            *_access_rules(plan, address),
+            *_https_redirect_rules(route),
+            *_access_rules(plan, route),
             *_scale_from_zero_rules(site),
-            *_rewrite_rules(address),
-            *_response_rules(plan, address),
-            *_transport_rules(address),
+            *_rewrite_rules(route),
+            *_response_rules(plan, route),
+            *_transport_rules(route),
             *_server_lines(plan, site, servers),
-            *(f"  {line}" for line in address.raw),
+            *(f"  {line}" for line in route.raw),
         )
     )
 
@@ -58,64 +58,64 @@ def render_userlists(plan: ProxyPlan) -> Iterator[str]:
     for id, data in plan.userlists.items():
         lines = data.decode(errors="replace").splitlines()
         users = {name: secret for name, _, secret in (line.strip().partition(":") for line in lines) if name and secret}
-        listed = (
+        user_lines = (
             f"  user {quoting.quote_word(name)} password {quoting.quote_word(secret)}" for name, secret in users.items()
         )
-        yield "\n".join((f"userlist {quoting.sanitize_name(id)}", *listed))
+        yield "\n".join((f"userlist {quoting.sanitize_name(id)}", *user_lines))
         yield f"backend .{quoting.sanitize_name(id)}\n  stick-table type binary len 32 size 10k expire 10m store gpt0"
 
 
-def _https_redirect_rules(address: WebRoute) -> Iterator[str]:
-    if address.tls == "" and not address.redirect:
+def _https_redirect_rules(route: WebRoute) -> Iterator[str]:
+    if route.tls == "" and not route.redirect:
         yield "  http-request redirect prefix https://%[var(txn.host)] code 308 unless { var(txn.scheme) -m str https }"
 
 
-def _allowlist_rules(address: WebRoute, refusal: str) -> Iterator[str]:
-    for first in range(0, len(address.allow), _MAX_ARGUMENTS_PER_LINE):
-        yield f"  acl allowed src {' '.join(quoting.quote_word(one) for one in address.allow[first : first + _MAX_ARGUMENTS_PER_LINE])}"
-    if address.allow:
-        yield f"  {refusal} unless allowed"
+def _allowlist_rules(route: WebRoute, action: str) -> Iterator[str]:
+    for first in range(0, len(route.allow), _MAX_ARGUMENTS_PER_LINE):
+        yield f"  acl allowed src {' '.join(quoting.quote_word(cidr) for cidr in route.allow[first : first + _MAX_ARGUMENTS_PER_LINE])}"
+    if route.allow:
+        yield f"  {action} unless allowed"
 
 
-def _access_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
-    yield from _allowlist_rules(address, "http-request deny deny_status 403")
-    if address.maintenance:
+def _access_rules(plan: ProxyPlan, route: WebRoute) -> Iterator[str]:
+    yield from _allowlist_rules(route, "http-request deny deny_status 403")
+    if route.maintenance:
         yield "  http-request deny deny_status 503"
-    if address.rate:
-        most, _, period = address.rate.partition("/")
+    if route.rate:
+        limit, _, period = route.rate.partition("/")
         span = _RATE_PERIODS.get(period, "1s")
         yield f"  stick-table type ipv6 size 100k expire {span} store http_req_rate({span})"
         yield "  http-request track-sc0 src,ipmask(32,64)"
-        yield f"  http-request deny deny_status 429 if {{ sc_http_req_rate(0) gt {most} }}"
-    yield from _basic_auth_rules(plan, address)
-    if address.login:
-        yield f"  http-request lua.login {' '.join(quoting.quote_word(part) for part in _forward_auth_target(plan, address.login))}"
-    if address.max_body:
-        yield f"  http-request use-service lua.too_large if {{ req.body_size gt {address.max_body} }}"
-        yield f"  http-request set-var(txn.most) int({address.max_body})"
+        yield f"  http-request deny deny_status 429 if {{ sc_http_req_rate(0) gt {limit} }}"
+    yield from _basic_auth_rules(plan, route)
+    if route.login:
+        yield f"  http-request lua.login {' '.join(quoting.quote_word(part) for part in _forward_auth_target(plan, route.login))}"
+    if route.max_body:
+        yield f"  http-request use-service lua.too_large if {{ req.body_size gt {route.max_body} }}"
+        yield f"  http-request set-var(txn.most) int({route.max_body})"
         yield "  filter lua.limit"
 
 
-def _basic_auth_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
+def _basic_auth_rules(plan: ProxyPlan, route: WebRoute) -> Iterator[str]:
     """Yield the basic auth rules. Valid credentials are cached in a stick table, so that the hash is not recomputed on each request."""
-    id, known = userlist_id(address), plan.userlists
+    id, userlists = userlist_id(route), plan.userlists
     if not id:
         return
-    if id not in known:
+    if id not in userlists:
         yield "  http-request deny deny_status 503"  # fail closed until the user list is available
         return
     name = quoting.sanitize_name(id)
-    good = f"{{ sc1_get_gpt0 gt 0 }} || {{ http_auth({name}) }}"
-    if has_lua_only_hashes(known[id]):
-        good += f" || {{ lua.account({name}) -m bool }}"
+    valid = f"{{ sc1_get_gpt0 gt 0 }} || {{ http_auth({name}) }}"
+    if has_lua_only_hashes(userlists[id]):
+        valid += f" || {{ lua.account({name}) -m bool }}"
     yield f"  http-request track-sc1 req.hdr(authorization),digest(sha256) table .{name}"
-    yield f"  http-request auth realm {quoting.quote_word(address.host)} unless {good}"
+    yield f"  http-request auth realm {quoting.quote_word(route.host)} unless {valid}"
     yield "  http-request sc-set-gpt0(1) 1"
 
 
-def has_lua_only_hashes(accounts: bytes) -> bool:
+def has_lua_only_hashes(userlist: bytes) -> bool:
     """Return whether the user list has password hashes that crypt(3) does not support."""
-    return b":$apr1$" in accounts or b":{SHA}" in accounts
+    return b":$apr1$" in userlist or b":{SHA}" in userlist
 
 
 def _forward_auth_target(plan: ProxyPlan, url: str) -> tuple[str, str]:
@@ -135,19 +135,19 @@ def _scale_from_zero_rules(site: Site) -> Iterator[str]:
     A replaced process receives no more task updates, so it redirects its waiting clients to retry.
     """
     if site.wakes and not site.address.redirect:
-        none = f"{{ nbsrv({site.name}) eq 0 }}"
-        yield f"  http-request lua.wait {site.name} if {none}"
-        yield f"  http-request redirect prefix %[var(txn.scheme)]://%[req.hdr(host)] code 307 if {none} {{ stopping }}"
+        no_servers = f"{{ nbsrv({site.name}) eq 0 }}"
+        yield f"  http-request lua.wait {site.name} if {no_servers}"
+        yield f"  http-request redirect prefix %[var(txn.scheme)]://%[req.hdr(host)] code 307 if {no_servers} {{ stopping }}"
 
 
-def _rewrite_rules(address: WebRoute) -> Iterator[str]:
-    if address.strip and address.path:
-        length = len(quoting.encode_path(address.path)) + 1
+def _rewrite_rules(route: WebRoute) -> Iterator[str]:
+    if route.strip and route.path:
+        length = len(quoting.encode_path(route.path)) + 1
         yield f"  http-request set-path /%[var(txn.path),bytes({length})]"
-        yield f"  http-request set-header X-Forwarded-Prefix {quoting.quote_format(quoting.encode_path(address.path))}"
-    if address.redirect:
-        yield f"  http-request redirect prefix {quoting.quote_format(address.redirect.rstrip('/'))} code 307"
-    yield from _header_rules("http-request", address.request_headers)
+        yield f"  http-request set-header X-Forwarded-Prefix {quoting.quote_format(quoting.encode_path(route.path))}"
+    if route.redirect:
+        yield f"  http-request redirect prefix {quoting.quote_format(route.redirect.rstrip('/'))} code 307"
+    yield from _header_rules("http-request", route.request_headers)
 
 
 def _header_rules(rule: str, headers: Mapping[str, str]) -> Iterator[str]:
@@ -158,33 +158,33 @@ def _header_rules(rule: str, headers: Mapping[str, str]) -> Iterator[str]:
             yield f"  {rule} del-header {quoting.quote_word(name)}"
 
 
-def _response_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
+def _response_rules(plan: ProxyPlan, route: WebRoute) -> Iterator[str]:
     """Yield the rules for error pages and response headers. Custom error pages also replace the tasks' own error responses."""
-    for status, id in address.errors.items():
+    for status, id in route.errors.items():
         if id in plan.settings.pages:
             page = (
                 f'status {status} content-type "text/html; charset=utf-8" file {PAGES_DIR}/{quoting.sanitize_name(id)}'
             )
             yield f"  http-error {page}"
             yield f"  http-response return {page} if {{ status {status} }}"
-    yield from _header_rules("http-after-response", address.headers)
+    yield from _header_rules("http-after-response", route.headers)
 
 
-def _transport_rules(address: WebRoute) -> Iterator[str]:
+def _transport_rules(route: WebRoute) -> Iterator[str]:
     """Yield the retry, timeout, compression and sticky session rules. Only safe methods are retried, and streams get a long timeout."""
     yield "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
-    if address.timeout:
-        yield f"  timeout server {max(1, address.timeout // 1_000_000)}ms"
+    if route.timeout:
+        yield f"  timeout server {max(1, route.timeout // 1_000_000)}ms"
     events, grpc = "{ req.hdr(accept) -m sub text/event-stream }", "{ req.hdr(content-type) -m beg application/grpc }"
     yield f"  http-request set-timeout server 24h if {events} || {grpc}"
-    if address.compress:
+    if route.compress:
         yield "  filter compression"
         yield "  compression algo gzip"
         yield f"  compression type {_COMPRESSIBLE_TYPES}"
-    if address.sticky:
-        secure = " secure" if address.tls == "" else ""
+    if route.sticky:
+        secure = " secure" if route.tls == "" else ""
         yield f"  cookie shoal insert indirect nocache httponly{secure} dynamic attr SameSite=Lax"
-        yield f"  dynamic-cookie-key {quoting.quote_word(address.host_path)}"
+        yield f"  dynamic-cookie-key {quoting.quote_word(route.host_path)}"
 
 
 def add_server_commands(
@@ -203,8 +203,8 @@ def _server_lines(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str],
         yield f"  source {source}"
     for name in plan.servers.get(site.name, ()):
         server = servers.get((site.name, name), FREE_SLOT)
-        place = f"{server.place} weight {server.weight}" if server.place else _DISABLED_SERVER
-        yield f"  server {name} {place}{options[_service_id(name)]}"
+        target = f"{server.place} weight {server.weight}" if server.place else _DISABLED_SERVER
+        yield f"  server {name} {target}{options[_service_id(name)]}"
 
 
 def _service_id(server: str) -> str:
@@ -212,7 +212,9 @@ def _service_id(server: str) -> str:
 
 
 def _server_options(pool: ServicePool) -> str:
-    through = pool.address.tls == "passthrough"
-    ways = {"h2c": " proto h2", "https": " ssl verify none alpn h2,http/1.1 sni var(txn.host)"}
+    passthrough = pool.address.tls == "passthrough"
+    protocols = {"h2c": " proto h2", "https": " ssl verify none alpn h2,http/1.1 sni var(txn.host)"}
     headers = {"v1": " send-proxy", "v2": " send-proxy-v2"}
-    return ("" if through else ways.get(pool.address.protocol, "")) + headers.get(pool.address.proxy_protocol, "")
+    return ("" if passthrough else protocols.get(pool.address.protocol, "")) + headers.get(
+        pool.address.proxy_protocol, ""
+    )

@@ -20,33 +20,33 @@ log = structlog.get_logger()
 
 
 def select_certificates(
-    names: Mapping[str, WebRoute], needs: ProxyInputs, there: Mapping[str, bytes], authority: LocalCA
+    names: Mapping[str, WebRoute], inputs: ProxyInputs, current: Mapping[str, bytes], ca: LocalCA
 ) -> dict[str, bytes]:
     """Return the PEM chain and key for each hostname.
 
-    `there` holds the current certificates. Each is kept until a better one is available, because managers may be unreachable
+    `current` holds the current certificates. Each is kept until a better one is available, because managers may be unreachable
     after a restart.
     """
-    known = {name: one for one in needs.certificates.values() for name in one.names}
-    found = {}
-    for name, address in names.items():
-        found[name] = (
-            _to_pem(needs.certificates.get(address.certificate))
-            or _to_pem(known.get(name))
-            or _to_pem(known.get(f"*.{name.partition('.')[2]}"))
-            or _fallback_certificate(name, there.get(name, b""), authority)
+    by_name = {name: certificate for certificate in inputs.certificates.values() for name in certificate.names}
+    selected = {}
+    for name, route in names.items():
+        selected[name] = (
+            _to_pem(inputs.certificates.get(route.certificate))
+            or _to_pem(by_name.get(name))
+            or _to_pem(by_name.get(f"*.{name.partition('.')[2]}"))
+            or _fallback_certificate(name, current.get(name, b""), ca)
         )
-    return found
+    return selected
 
 
-def _to_pem(one: Certificate | None) -> bytes:
-    return normalize_pem(f"{one.chain}\n{one.key}") if one else b""
+def _to_pem(certificate: Certificate | None) -> bytes:
+    return normalize_pem(f"{certificate.chain}\n{certificate.key}") if certificate else b""
 
 
-def _fallback_certificate(name: str, there: bytes, authority: LocalCA) -> bytes:
+def _fallback_certificate(name: str, current: bytes, ca: LocalCA) -> bytes:
     if not is_private_hostname(name):
-        return there or make_placeholder_certificate(name)
-    return there if there and authority.is_current(there) else authority.issue(name)
+        return current or make_placeholder_certificate(name)
+    return current if current and ca.is_current(current) else ca.issue(name)
 
 
 @lru_cache(maxsize=4096)
@@ -56,8 +56,8 @@ def normalize_pem(pem: str) -> bytes:
         chain, key = load_chain_and_key(pem)
     except InvalidArgument:
         return b""
-    made = "".join((*map(certificate_to_pem, chain), private_key_to_pem(key))).encode()
-    return made if _is_accepted_by_openssl(made) else b""
+    normalized = "".join((*map(certificate_to_pem, chain), private_key_to_pem(key))).encode()
+    return normalized if _is_accepted_by_openssl(normalized) else b""
 
 
 def _is_accepted_by_openssl(pem: bytes) -> bool:

@@ -72,11 +72,13 @@ def render_files(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot])
 
 def config_fingerprint(plan: ProxyPlan) -> bytes:
     """Return the first line for CONFIG_FILE: a hash of everything in the plan that requires a reload to change."""
-    own = [site for site in plan.sites if site.wakes or not has_default_settings(site.address)]
-    sticky = {site.name: plan.servers.get(site.name, []) for site in own if site.address.sticky}
-    made = _static_files(plan) | {CONFIG_FILE: _render_config(replace(plan, servers=sticky), {}, (*own, DEFAULT_SITE))}
+    custom = [site for site in plan.sites if site.wakes or not has_default_settings(site.address)]
+    sticky = {site.name: plan.servers.get(site.name, []) for site in custom if site.address.sticky}
+    files = _static_files(plan) | {
+        CONFIG_FILE: _render_config(replace(plan, servers=sticky), {}, (*custom, DEFAULT_SITE))
+    }
     digest = hashlib.sha256()
-    for name, data in made.items():
+    for name, data in files.items():
         digest.update(f"{name} {len(data)} ".encode() + data)
     return f"# {digest.hexdigest()}\n".encode()
 
@@ -89,16 +91,16 @@ def read_fingerprint(config: bytes) -> bytes:
 def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
     """Return the key-value files that worker/proxy/hot_update.py can update at run time. BACKENDS_FILE is read only by the next daemon."""
     hosts = tls_hostnames(plan.sites)
-    made = {
-        ROUTES_MAP: _join_lines(f"{at} {to}" for at, to in _route_map(plan).items()),
+    maps = {
+        ROUTES_MAP: _join_lines(f"{key} {target}" for key, target in _route_map(plan).items()),
         CRT_LIST_FILE: _join_lines(f"{certificate_path(host)} {host}" for host in hosts),
     }
     if plan.settings.thumbprint:  # HAProxy loads a map only if a rule references it
-        made[ACME_HOSTS_MAP] = _join_lines(
+        maps[ACME_HOSTS_MAP] = _join_lines(
             f"{host} yes" for host in acme_hostnames(site.address for site in plan.sites)
         )
     backends = msgspec.json.encode({site.address.host_path: site.name for site in plan.sites})
-    return {name: text.encode() for name, text in made.items()} | {BACKENDS_FILE: backends}
+    return {name: text.encode() for name, text in maps.items()} | {BACKENDS_FILE: backends}
 
 
 def certificate_path(host: str) -> str:
@@ -106,54 +108,54 @@ def certificate_path(host: str) -> str:
     return f"{CERTIFICATES_DIR}/{quoting.sanitize_name(host)}.pem"
 
 
-def drop_rejected_raw_lines(plan: ProxyPlan, config: bytes, refusal: str) -> tuple[ProxyPlan, str]:
+def drop_rejected_raw_lines(plan: ProxyPlan, config: bytes, error: str) -> tuple[ProxyPlan, str]:
     """Remove the raw lines that made HAProxy reject `config`, and return the new plan and the affected route.
 
     HAProxy's error names either the line or the backend. The route is "" if raw lines are not the cause.
     """
-    line = re.search(rf"{CONFIG_FILE}:(\d+)\]", refusal)
+    line = re.search(rf"{CONFIG_FILE}:(\d+)\]", error)
     above = config.decode().splitlines()[: int(line[1])] if line else []
-    section = next((one.split()[1] for one in reversed(above) if one.startswith("backend ")), "")
+    section = next((item.split()[1] for item in reversed(above) if item.startswith("backend ")), "")
     for site in plan.sites:
-        if site.address.raw and (site.name == section or f"'{site.name}'" in refusal):
+        if site.address.raw and (site.name == section or f"'{site.name}'" in error):
             bare = replace(site.pools[0], address=replace(site.address, raw=[]))
-            kept = tuple(replace(one, pools=(bare, *one.pools[1:])) if one is site else one for one in plan.sites)
-            return replace(plan, sites=kept), site.address.host_path
+            sites = tuple(replace(item, pools=(bare, *item.pools[1:])) if item is site else item for item in plan.sites)
+            return replace(plan, sites=sites), site.address.host_path
     return plan, ""
 
 
-def strip_error_location(refusal: str) -> str:
+def strip_error_location(error: str) -> str:
     """Strip the location from an HAProxy error, since it refers to a generated file."""
-    return re.sub(r"^.*\[[^]]*\] *: *", "", refusal)
+    return re.sub(r"^.*\[[^]]*\] *: *", "", error)
 
 
 def _static_files(plan: ProxyPlan) -> dict[str, bytes]:
-    made = {
+    files = {
         PASSTHROUGH_MAP: _join_lines(f"{site.address.host} {site.name}" for site in plan.passthrough_sites).encode(),
         TRUSTED_PROXIES_FILE: _join_lines(_valid_cidrs(plan.settings.trusted)).encode(),
     }
-    made |= {f"{PAGES_DIR}/{quoting.sanitize_name(id)}": page for id, page in plan.settings.pages.items()}
-    return made | (_lua_files(plan) if _needs_lua(plan) else {})
+    files |= {f"{PAGES_DIR}/{quoting.sanitize_name(id)}": page for id, page in plan.settings.pages.items()}
+    return files | (_lua_files(plan) if _needs_lua(plan) else {})
 
 
 def _needs_lua(plan: ProxyPlan) -> bool:
-    asks = any(site.wakes or site.address.login or site.address.max_body for site in plan.http_sites)
-    return asks or any(map(has_lua_only_hashes, plan.userlists.values()))
+    needed = any(site.wakes or site.address.login or site.address.max_body for site in plan.http_sites)
+    return needed or any(map(has_lua_only_hashes, plan.userlists.values()))
 
 
 def _lua_files(plan: ProxyPlan) -> dict[str, bytes]:
     """Return the Lua script and the user lists whose hashes it has to verify."""
-    known = {quoting.sanitize_name(id): data for id, data in plan.userlists.items() if has_lua_only_hashes(data)}
-    listed = {
-        f"{_USERLISTS_DIR}/list": _join_lines(known).encode(),
+    userlists = {quoting.sanitize_name(id): data for id, data in plan.userlists.items() if has_lua_only_hashes(data)}
+    files = {
+        f"{_USERLISTS_DIR}/list": _join_lines(userlists).encode(),
         LUA_SCRIPT: Path(__file__).with_name(LUA_SCRIPT).read_bytes(),
     }
-    return listed | {f"{_USERLISTS_DIR}/{id}": data for id, data in known.items()}
+    return files | {f"{_USERLISTS_DIR}/{id}": data for id, data in userlists.items()}
 
 
 def _route_map(plan: ProxyPlan) -> dict[str, str]:
     """Map each prefix of the lookup key (host + path + `_PATH_END`) to a backend name or a redirect URL."""
-    return {f"{host}/": to for host, to in _redirect_hosts(plan).items()} | {
+    return {f"{host}/": target for host, target in _redirect_hosts(plan).items()} | {
         _route_key(site): site.name for site in plan.http_sites
     }
 
@@ -177,11 +179,11 @@ def _valid_cidrs(texts: Iterable[str]) -> Iterator[str]:
 
 def _redirect_hosts(plan: ProxyPlan) -> dict[str, str]:
     """Return the hosts that always redirect: alias hostnames, and plain HTTP requests for TLS passthrough hosts."""
-    found = {site.address.host: f"https://{site.address.host}" for site in plan.passthrough_sites}
+    redirects = {site.address.host: f"https://{site.address.host}" for site in plan.passthrough_sites}
     for site in plan.sites:
         scheme = "http" if site.address.tls == "off" else "https"
-        found |= dict.fromkeys(site.address.also, f"{scheme}://{site.address.host}")
-    return found
+        redirects |= dict.fromkeys(site.address.also, f"{scheme}://{site.address.host}")
+    return redirects
 
 
 def _render_config(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], sites: Iterable[Site]) -> bytes:
@@ -191,17 +193,17 @@ def _render_config(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot
 def _sections(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], sites: Iterable[Site]) -> Iterator[str]:
     yield _global_section(plan)
     yield _DEFAULTS
-    if through := [*plan.passthrough_sites]:
+    if passthrough := [*plan.passthrough_sites]:
         yield _sni_frontend(plan)
-    yield _http_frontend(plan, inner=bool(through))
+    yield _http_frontend(plan, inner=bool(passthrough))
     if any(site.address.login for site in plan.http_sites):
         yield _forward_auth_frontend()
     yield _default_backend()
     yield _successor_backend()
     yield from render_userlists(plan)
     for site in sites:
-        make = render_passthrough_backend if site.address.tls == "passthrough" else render_http_backend
-        yield make(plan, site, servers)
+        render = render_passthrough_backend if site.address.tls == "passthrough" else render_http_backend
+        yield render(plan, site, servers)
 
 
 def _global_section(plan: ProxyPlan) -> str:
@@ -241,11 +243,11 @@ _DEFAULTS = """defaults
   timeout tunnel 24d"""
 
 
-def _bind_line(variable: str, count: int, *inside: str, options: str = "") -> Iterator[str]:
+def _bind_line(variable: str, count: int, *internal: str, options: str = "") -> Iterator[str]:
     """Yield a single bind line for all sockets, because each line loads its own copy of every certificate."""
-    if variables := [*(f"{variable}{number}" for number in range(count)), *inside]:
-        places = ",".join(f"fd@${{{name}}}" for name in variables)
-        yield f'  bind "{places}"{options}'
+    if variables := [*(f"{variable}{number}" for number in range(count)), *internal]:
+        addresses = ",".join(f"fd@${{{name}}}" for name in variables)
+        yield f'  bind "{addresses}"{options}'
 
 
 def _sni_frontend(plan: ProxyPlan) -> str:
@@ -349,15 +351,15 @@ def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
     X-Forwarded-* headers count only from trusted proxies, for up to four hops.
     """
     yield "  http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
-    forged = "  http-request del-header X-Forwarded- -m beg"
+    strip_rule = "  http-request del-header X-Forwarded- -m beg"
     if not plan.settings.trusted:
-        yield forged
+        yield strip_rule
     else:
         yield f"  acl trusted src -f {TRUSTED_PROXIES_FILE}"
-        yield f"{forged} if !trusted"
+        yield f"{strip_rule} if !trusted"
         yield "  http-request set-var(txn.scheme) str(https) if trusted { req.hdr(x-forwarded-proto) -m str -i https }"
-        for number in range(1, 5):
-            yield f"  http-request set-src req.hdr_ip(x-forwarded-for,-{number}) if trusted"
+        for hop in range(1, 5):
+            yield f"  http-request set-src req.hdr_ip(x-forwarded-for,-{hop}) if trusted"
     for name, value in _FORWARDED_HEADERS.items():
         yield f"  http-request set-header {name} %[{value}]"
     yield "  http-request del-header Forwarded"
@@ -369,14 +371,17 @@ def _challenge_rules(plan: ProxyPlan) -> Iterator[str]:
     any node.
     """
     if plan.settings.mark:
-        said = quoting.quote_word(plan.settings.mark)
-        yield f"  http-request return status 200 content-type text/plain string {said} if {{ path {CLUSTER_PROBE_PATH} }}"
+        body = quoting.quote_word(plan.settings.mark)
+        yield f"  http-request return status 200 content-type text/plain string {body} if {{ path {CLUSTER_PROBE_PATH} }}"
     if plan.settings.thumbprint:
-        said = quoting.quote_word(
+        body = quoting.quote_word(
             f"%[path,field(-1,/)].{quoting.sanitize_name(plan.settings.thumbprint).replace('.', '_')}"
         )
-        asked = f"{{ path -m reg ^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$ }} {{ var(txn.host),map_str({ACME_HOSTS_MAP}) -m found }}"
-        yield f"  http-request return status 200 content-type text/plain lf-string {said} if {asked}"
+        condition = (
+            f"{{ path -m reg ^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$ }} "
+            f"{{ var(txn.host),map_str({ACME_HOSTS_MAP}) -m found }}"
+        )
+        yield f"  http-request return status 200 content-type text/plain lf-string {body} if {condition}"
 
 
 def _localhost_rules() -> Iterator[str]:
@@ -388,15 +393,15 @@ def _localhost_rules() -> Iterator[str]:
 
 def _routing_rules() -> Iterator[str]:
     """Yield rules that match a route on the normalized path. The task still receives the original path."""
-    odd, way = "if { var(txn.asked) -m found }", f"concat(,txn.path,{_PATH_END}),map_beg({ROUTES_MAP})"
+    if_unnormalized, lookup = "if { var(txn.asked) -m found }", f"concat(,txn.path,{_PATH_END}),map_beg({ROUTES_MAP})"
     yield "  http-request set-var(txn.asked) pathq if { path -m reg '[%#]|//|/[.]' }"
     yield "  http-request normalize-uri percent-decode-unreserved"  # HAProxy 2.6 skips this rule if it has a condition
     for step in _URI_NORMALIZERS:
-        yield f"  http-request normalize-uri {step} {odd}"
+        yield f"  http-request normalize-uri {step} {if_unnormalized}"
     yield "  http-request set-var(txn.path) path"
-    yield f"  http-request set-pathq %[var(txn.asked)] {odd}"
-    yield f"  http-request set-var(txn.to) var(txn.host),{way}"
-    yield f"  http-request set-var(txn.to) var(txn.host),regsub(^[^.]+,*),{way} unless {{ var(txn.to) -m found }}"
+    yield f"  http-request set-pathq %[var(txn.asked)] {if_unnormalized}"
+    yield f"  http-request set-var(txn.to) var(txn.host),{lookup}"
+    yield f"  http-request set-var(txn.to) var(txn.host),regsub(^[^.]+,*),{lookup} unless {{ var(txn.to) -m found }}"
     yield "  use_backend %[var(txn.to)]"
     yield "  default_backend .elsewhere"
 

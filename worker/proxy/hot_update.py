@@ -20,15 +20,15 @@ async def apply_hot_update(processes: HAProxyProcesses, tables: MapFiles, new: M
     """
     runtime = processes.runtime_api(processes.pid)
     before = {name: processes.read_file(name) for name in tables}
-    had, wanted = parse_map(before[CRT_LIST_FILE]), parse_map(tables[CRT_LIST_FILE])
+    current, desired = parse_map(before[CRT_LIST_FILE]), parse_map(tables[CRT_LIST_FILE])
     for name, pem in new.items():
-        if (file := certificate_path(name)) not in had:
+        if (file := certificate_path(name)) not in current:
             await runtime.set_certificate(file, pem, name)
         elif pem != processes.read_file(file):
             await runtime.set_certificate(file, pem)
-    if refused := await runtime.run_commands(map_update_commands(before, tables)):
-        raise Unavailable(f"HAProxy refuses new addresses: {refused[0]}")
-    for file in had.keys() - wanted.keys():
+    if errors := await runtime.run_commands(map_update_commands(before, tables)):
+        raise Unavailable(f"HAProxy refuses new addresses: {errors[0]}")
+    for file in current.keys() - desired.keys():
         await runtime.remove_certificate(file)
     processes.write_files({**{certificate_path(name): pem for name, pem in new.items()}, **tables})
 
@@ -40,16 +40,15 @@ def map_update_commands(before: MapFiles, after: MapFiles) -> Iterator[str]:
         for name in after
         if name not in (CRT_LIST_FILE, BACKENDS_FILE)
     }
-    for name, (had, wanted) in maps.items():
-        for key, value in wanted.items():
-            if had.get(key) != value:
-                yield f"{'set' if key in had else 'add'} map {name} {_escape_key(key)} {value}"
-    for name, (had, wanted) in maps.items():
-        yield from (f"del map {name} {_escape_key(key)}" for key in had if key not in wanted)
+    for name, (current, desired) in maps.items():
+        for key, value in desired.items():
+            if current.get(key) != value:
+                yield f"{'set' if key in current else 'add'} map {name} {_escape_key(key)} {value}"
+    for name, (current, desired) in maps.items():
+        yield from (f"del map {name} {_escape_key(key)}" for key in current if key not in desired)
 
 
 def parse_map(data: bytes) -> dict[str, str]:
-    """Parse a map file into its keys and values."""
     return {key: value for key, _, value in (line.partition(" ") for line in data.decode().splitlines())}
 
 

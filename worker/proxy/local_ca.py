@@ -46,7 +46,7 @@ class Issuer(NamedTuple):
 
 
 class LocalCA:
-    """Implements the node's local CA. `folder` is a persistent directory that only root can read."""
+    """Implements the node's local CA. `directory` must be persistent, and only root can read it."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / _CA_FILE
@@ -62,10 +62,10 @@ class LocalCA:
 
     def is_current(self, pem: bytes) -> bool:
         """Return whether this CA issued the certificate and it is not yet due for renewal."""
-        found = load_certificate(pem.decode())
+        leaf = load_certificate(pem.decode())
         return (
-            is_issued_by(found, self._issuer.certificate)
-            and found.not_valid_after_utc > datetime.now(UTC) + _RENEW_BEFORE
+            is_issued_by(leaf, self._issuer.certificate)
+            and leaf.not_valid_after_utc > datetime.now(UTC) + _RENEW_BEFORE
         )
 
     @cached_property
@@ -95,19 +95,19 @@ def _create_root() -> bytes:
     """Create the CA certificate and key. The subject is unique, so that browsers can distinguish several such CAs."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = _subject_name(f"Shoal on {host.hostname()} {os.urandom(3).hex()}"[-64:])
-    only = x509.NameConstraints([x509.DNSName(name) for name in PRIVATE_TLDS], None)
-    built = certificate_builder(subject, key.public_key(), _validity_period(_CA_LIFETIME), path_length=0).add_extension(
-        only, critical=True
-    )
-    return f"{sign_certificate(built, key)}{private_key_to_pem(key)}".encode()
+    constraints = x509.NameConstraints([x509.DNSName(name) for name in PRIVATE_TLDS], None)
+    builder = certificate_builder(
+        subject, key.public_key(), _validity_period(_CA_LIFETIME), path_length=0
+    ).add_extension(constraints, critical=True)
+    return f"{sign_certificate(builder, key)}{private_key_to_pem(key)}".encode()
 
 
 def _create_leaf(name: str, issuer: Issuer | None) -> bytes:
     key = ec.generate_private_key(ec.SECP256R1())
-    by = issuer.certificate if issuer else None
-    built = (
-        certificate_builder(_subject_name(name), key.public_key(), _validity_period(_LEAF_LIFETIME), issuer=by)
+    parent = issuer.certificate if issuer else None
+    builder = (
+        certificate_builder(_subject_name(name), key.public_key(), _validity_period(_LEAF_LIFETIME), issuer=parent)
         .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
     )
-    return f"{sign_certificate(built, issuer.key if issuer else key)}{private_key_to_pem(key)}".encode()
+    return f"{sign_certificate(builder, issuer.key if issuer else key)}{private_key_to_pem(key)}".encode()

@@ -49,11 +49,11 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def userlists(self) -> dict[str, bytes]:
         """Return the NAME:HASH lines of each user list by ID, combining users from secrets with those defined inline in routes."""
-        known, own = self.settings.accounts, [site.address for site in self.sites if site.address.users]
-        complete = (address for address in own if not address.accounts or address.accounts in known)
-        return known | {
-            userlist_id(address): b"\n".join((known.get(address.accounts, b""), *map(str.encode, address.users)))
-            for address in complete
+        from_secrets, inline = self.settings.accounts, [site.address for site in self.sites if site.address.users]
+        complete = (route for route in inline if not route.accounts or route.accounts in from_secrets)
+        return from_secrets | {
+            userlist_id(route): b"\n".join((from_secrets.get(route.accounts, b""), *map(str.encode, route.users)))
+            for route in complete
         }
 
     @property
@@ -61,22 +61,22 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return (site for site in self.sites if site.address.tls == "passthrough")
 
 
-def userlist_id(address: WebRoute) -> str:
+def userlist_id(route: WebRoute) -> str:
     """Return the ID of the route's basic auth user list, or "" if it requires no authentication."""
-    if not address.users:
-        return address.accounts
-    return hashlib.sha256("\n".join((address.accounts, *address.users)).encode()).hexdigest()[:16]
+    if not route.users:
+        return route.accounts
+    return hashlib.sha256("\n".join((route.accounts, *route.users)).encode()).hexdigest()[:16]
 
 
 def tls_hostnames(sites: tuple[Site, ...]) -> dict[str, WebRoute]:
     """Return the hostnames for which the proxy terminates TLS, each with the route that selects its certificate."""
-    found: dict[str, WebRoute] = {}
+    routes: dict[str, WebRoute] = {}
     for site in sites:
         if site.address.tls in ("", "both"):
             for host in (site.address.host, *site.address.also):
-                if host not in found or (site.address.certificate and not found[host].certificate):
-                    found[host] = site.address
-    return found
+                if host not in routes or (site.address.certificate and not routes[host].certificate):
+                    routes[host] = site.address
+    return routes
 
 
 def is_localhost_only(sites: tuple[Site, ...]) -> bool:

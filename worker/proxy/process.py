@@ -38,8 +38,7 @@ _MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # spare descriptors are not 
 
 class HAProxyProcesses:
     """Tracks the active HAProxy process (`pid`) and the `draining` ones that still have connections.
-
-    `ended` is called if the active process exits unexpectedly. Each process's runtime API socket is named after its PID.
+    `on_exit` is called if the active process exits unexpectedly. Each process's runtime API socket is named after its PID.
     """
 
     def __init__(self, folder: Path, ended: Callable[[], None]) -> None:
@@ -55,22 +54,22 @@ class HAProxyProcesses:
             return
         for path in sorted(self._directory.glob("[0-9]*.sock"), key=lambda path: path.stat().st_ctime):
             try:
-                process = await HAProxyClient(path).get_pid()
+                pid = await HAProxyClient(path).get_pid()
             except Unavailable:  # a draining process has closed its socket
-                if not self._is_our_haproxy(process := int(path.stem)):
+                if not self._is_our_haproxy(pid := int(path.stem)):
                     path.unlink()
                     continue
-                self.draining.append(process)
-                _send_signal(process, signal.SIGUSR1)  # in case it was only slow to respond
+                self.draining.append(pid)
+                _send_signal(pid, signal.SIGUSR1)  # in case it was only slow to respond
             else:
                 self.stop()  # the daemon may have been killed during a handover
-                self.pid = process
-            self._watch_exit(process)
+                self.pid = pid
+            self._watch_exit(pid)
 
-    def _is_our_haproxy(self, process: int) -> bool:
+    def _is_our_haproxy(self, pid: int) -> bool:
         """Return whether the PID is still an HAProxy in this chroot and has not been reused."""
         try:
-            return (self._directory / CHROOT_DIR).samefile(f"/proc/{process}/root")
+            return (self._directory / CHROOT_DIR).samefile(f"/proc/{pid}/root")
         except OSError:
             return False
 
@@ -86,8 +85,8 @@ class HAProxyProcesses:
         except OSError:
             return True
 
-    def runtime_api(self, process: int) -> HAProxyClient:
-        return HAProxyClient(self._directory / f"{process}.sock")
+    def runtime_api(self, pid: int) -> HAProxyClient:
+        return HAProxyClient(self._directory / f"{pid}.sock")
 
     def read_file(self, name: str) -> bytes:
         """Return a file from HAProxy's directory, or b"" if it does not exist."""
@@ -113,37 +112,37 @@ class HAProxyProcesses:
         On failure, raise Unavailable and leave the previous one active.
         """
         with ExitStack() as stack:
-            made = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
-            made |= {
+            listeners = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
+            listeners |= {
                 name: self._listen_unix(f"{CHROOT_DIR}/{_PENDING_SOCKET}-{path}", _NOBODY_UID)
                 for name, path in INTERNAL_SOCKETS.items()
             }
-            numbers = {name: stack.enter_context(one).fileno() for name, one in made.items()}
-            child, talk = self._spawn({**descriptors, **numbers})
+            fds = {name: stack.enter_context(sock).fileno() for name, sock in listeners.items()}
+            child, output_fd = self._spawn({**descriptors, **fds})
         if not self.pid:
             self._switch_internal_sockets()
-        with closing(await _StartupOutput.capture(talk)) as said:
+        with closing(await _StartupOutput.capture(output_fd)) as output:
             try:
                 async with asyncio.timeout(START_TIMEOUT):
                     await HAProxyClient(self._directory / _PENDING_SOCKET).get_pid(None)
             except (Unavailable, TimeoutError):
                 child.kill()
                 child.wait()
-                raise Unavailable(await said.first_alert()) from None
+                raise Unavailable(await output.first_alert()) from None
         (self._directory / _PENDING_SOCKET).rename(self._directory / f"{child.pid}.sock")
-        if before := self.pid:
+        if old_pid := self.pid:
             self._switch_internal_sockets()
         self.stop()
         self.pid, self._children[child.pid] = child.pid, child
         self._watch_exit(child.pid)
-        if before:
-            await self._wait_until_not_accepting(before)
+        if old_pid:
+            await self._wait_until_not_accepting(old_pid)
 
-    async def _wait_until_not_accepting(self, process: int) -> None:
+    async def _wait_until_not_accepting(self, pid: int) -> None:
         """Wait until the old process has closed its sockets. Until then it accepts connections, but lacks the new certificates."""
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(RESPONSE_TIMEOUT):
-                while await self.runtime_api(process).get_pid():  # noqa: ASYNC110 (it tells nobody)
+                while await self.runtime_api(pid).get_pid():  # noqa: ASYNC110 (it tells nobody)
                     await asyncio.sleep(_POLL_INTERVAL)
 
     def _switch_internal_sockets(self) -> None:
@@ -161,8 +160,8 @@ class HAProxyProcesses:
         if self.pid:
             self.draining.append(self.pid)
             _send_signal(self.pid, signal.SIGUSR1)
-        for process in self.draining[: -max(_BASE_DRAINING_LIMIT, memory_bytes() // _MEMORY_PER_DRAINING_PROCESS)]:
-            _send_signal(process, signal.SIGTERM)
+        for pid in self.draining[: -max(_BASE_DRAINING_LIMIT, memory_bytes() // _MEMORY_PER_DRAINING_PROCESS)]:
+            _send_signal(pid, signal.SIGTERM)
         self.pid = 0
 
     def remove(self) -> None:
@@ -172,58 +171,58 @@ class HAProxyProcesses:
             unmount(str(self._directory), MNT_DETACH)
         shutil.rmtree(self._directory, ignore_errors=True)
 
-    def _watch_exit(self, process: int) -> None:
+    def _watch_exit(self, pid: int) -> None:
         def handle_exit() -> None:
-            if child := self._children.pop(process, None):
+            if child := self._children.pop(pid, None):
                 child.wait()
-            (self._directory / f"{process}.sock").unlink(missing_ok=True)
-            if process in self.draining:
-                self.draining.remove(process)
-            if self.pid == process:
+            (self._directory / f"{pid}.sock").unlink(missing_ok=True)
+            if pid in self.draining:
+                self.draining.remove(pid)
+            if self.pid == pid:
                 self.pid = 0
                 self._on_exit()
 
-        on_process_exit(process, handle_exit)
+        on_process_exit(pid, handle_exit)
 
     def _spawn(self, descriptors: Mapping[str, int]) -> tuple[subprocess.Popen[bytes], int]:
         """Start HAProxy and return the process and the read end of its output pipe."""
-        _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
-        most = (
+        _, fd_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+        maxconn = (
             _MAX_CONNECTIONS
-            if files == resource.RLIM_INFINITY
-            else max(100, min(_MAX_CONNECTIONS, (files - _SPARE_DESCRIPTORS) // 2))
+            if fd_limit == resource.RLIM_INFINITY
+            else max(100, min(_MAX_CONNECTIONS, (fd_limit - _SPARE_DESCRIPTORS) // 2))
         )
         variables = {name: str(number) for name, number in descriptors.items()}
-        reading, writing = os.pipe()
+        read_fd, write_fd = os.pipe()
         try:
             child = subprocess.Popen(
                 [PROGRAM, "-db", "-f", str(self._directory / CONFIG_FILE)],
                 cwd=self._directory,
-                env={"PATH": os.environ.get("PATH", os.defpath), "CONNECTIONS": str(most), **variables},
+                env={"PATH": os.environ.get("PATH", os.defpath), "CONNECTIONS": str(maxconn), **variables},
                 pass_fds=[*descriptors.values()],
                 stdin=subprocess.DEVNULL,
-                stdout=writing,
-                stderr=writing,
+                stdout=write_fd,
+                stderr=write_fd,
                 start_new_session=True,
             )
         finally:
-            os.close(writing)
-        return child, reading
+            os.close(write_fd)
+        return child, read_fd
 
     def _listen_unix(self, name: str, user: int = 0) -> socket.socket:
         path = self._directory / name
         path.unlink(missing_ok=True)
-        made = socket.socket(socket.AF_UNIX)
-        made.bind(str(path))
+        sock = socket.socket(socket.AF_UNIX)
+        sock.bind(str(path))
         path.chmod(0o600)
         os.chown(path, user, user)
-        made.listen(64)
-        return made
+        sock.listen(64)
+        return sock
 
 
-def _send_signal(process: int, number: signal.Signals) -> None:
+def _send_signal(pid: int, signum: signal.Signals) -> None:
     with suppress(ProcessLookupError):
-        os.kill(process, number)
+        os.kill(pid, signum)
 
 
 class _StartupOutput:

@@ -72,10 +72,8 @@ class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
 
 class WebProxy:
     """Runs this node's reverse proxy.
-
-    `folder` is the tmpfs directory, and `durable` is the local CA's persistent directory. `whose` describes a port's publisher,
-    such as "container web". `requests` is the optional access log.
-
+    `directory` is HAProxy's tmpfs, and `ca_dir` is the local CA's persistent directory. `port_owner` describes a port's
+    publisher, such as "container web".
     `error` explains why this node does not serve routes on some or all ports. `raw_config_errors` explains, per route, why raw
     lines were dropped.
     """
@@ -109,31 +107,33 @@ class WebProxy:
     async def set_endpoints(
         self,
         endpoints: Sequence[ServiceEndpoint],
-        needs: ProxyInputs | None,
-        own: Sequence[str],
-        reaches: Callable[[str], bool],
+        inputs: ProxyInputs | None,
+        sources: Sequence[str],
+        can_reach: Callable[[str], bool],
     ) -> None:
         """Apply the full set of endpoints. Return once new requests no longer go to removed tasks."""
-        found = self._backends.assign(build_sites(endpoints), forget=needs is not None)
-        wanted = DesiredProxyState(
-            sites=found, tasks=compute_task_weights(found, endpoints, reaches), needs=needs, own=tuple(own)
+        sites = self._backends.assign(build_sites(endpoints), forget=inputs is not None)
+        desired = DesiredProxyState(
+            sites=sites, tasks=compute_task_weights(sites, endpoints, can_reach), needs=inputs, own=tuple(sources)
         )
-        self._service_names = {one.service_id: one.service_name for one in endpoints}
+        self._service_names = {endpoint.service_id: endpoint.service_name for endpoint in endpoints}
         if self._access_log:
-            self._access_log.update_names(found, endpoints)
-        if wanted == self._desired:
+            self._access_log.update_names(sites, endpoints)
+        if desired == self._desired:
             return
-        self._desired, self._desired_version = wanted, self._desired_version + 1
+        self._desired, self._desired_version = desired, self._desired_version + 1
         self._changed.set()
-        asked = self._desired_version
+        version = self._desired_version
         try:
             async with asyncio.timeout(_UPDATE_TIMEOUT):
-                while self._reconciled_version < asked:
+                while self._reconciled_version < version:
                     await self._reconciled.wait()
         except (
             TimeoutError
         ):  # a reload is slow, so update the active process's tasks now; the reconciler reapplies them
-            await self._send_commands([*slot_update_commands(self._servers, assign_slots(wanted.tasks, self._servers))])
+            await self._send_commands(
+                [*slot_update_commands(self._servers, assign_slots(desired.tasks, self._servers))]
+            )
 
     async def run(self) -> None:
         """Reconcile forever, keeping HAProxy running and its ports bound."""
@@ -145,10 +145,10 @@ class WebProxy:
             ):
                 self._applied = None  # forces a renewal of expiring certificates
             self._changed.clear()
-            asked = self._desired_version
+            version = self._desired_version
             if self._desired is not None:
                 await self._reconcile(self._desired)
-            self._reconciled_version = asked
+            self._reconciled_version = version
             self._reconciled.set()
             self._reconciled = asyncio.Event()
 
@@ -177,14 +177,14 @@ class WebProxy:
             )
         except Unavailable:
             return {}
-        found = dict.fromkeys(services, inf)
+        idle = dict.fromkeys(services, inf)
         pools = {site.name: site.pools for site in (self._desired.sites if self._desired else ())}
         for row in rows:
             seconds = 0 if int(row["scur"]) else int(row["lastsess"] or -1)
             for pool in pools.get(row["pxname"], ()) if seconds >= 0 else ():
-                if pool.service in found:
-                    found[pool.service] = min(found[pool.service], seconds)
-        return found
+                if pool.service in idle:
+                    idle[pool.service] = min(idle[pool.service], seconds)
+        return idle
 
     def yield_port(self, port: int) -> bool:
         """Release the port if the proxy serves only `localhost` routes on it, and return whether it did."""
@@ -200,20 +200,20 @@ class WebProxy:
         self._unwatch_sockets()
         self._sockets.close()
 
-    async def _reconcile(self, wanted: DesiredProxyState) -> None:
+    async def _reconcile(self, desired: DesiredProxyState) -> None:
         self._unwatch_sockets()
         self._reconcile_delay = _RETRY_DELAY
-        if not wanted.sites:
-            if wanted.needs is not None or not self.processes.pid:
+        if not desired.sites:
+            if desired.needs is not None or not self.processes.pid:
                 self._tear_down()
         elif shutil.which(PROGRAM) is None:
             self._set_error(f"{PROGRAM} is not installed: `shoald setup` does that")
         else:
             try:
-                self._sockets.open(self._describe_port_owner, near=is_localhost_only(wanted.sites))
-                await self._sync_servers_and_routes(wanted)
+                self._sockets.open(self._describe_port_owner, near=is_localhost_only(desired.sites))
+                await self._sync_servers_and_routes(desired)
                 self._reconcile_delay = PORT_RETRY_INTERVAL if self._sockets.conflicts else _RENEWAL_CHECK_INTERVAL
-                self._set_error(", ".join(self._describe_port_conflicts()), aloud=not is_localhost_only(wanted.sites))
+                self._set_error(", ".join(self._describe_port_conflicts()), aloud=not is_localhost_only(desired.sites))
             except (Unavailable, OSError) as error:
                 self._set_error(str(error))
 
@@ -244,45 +244,49 @@ class WebProxy:
         self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
         self._set_error("")
 
-    async def _sync_servers_and_routes(self, wanted: DesiredProxyState) -> None:
-        before, self._servers = self._servers, assign_slots(wanted.tasks, self._servers)
-        ended = removed_route_slots(before, self._servers)
-        stayed = {key: server for key, server in before.items() if key not in ended}
-        told = (*add_server_commands(wanted.sites, before, self._servers), *slot_update_commands(stayed, self._servers))
-        obeyed = await self._send_commands(told) and self._passed_generation == self._sockets.generation
+    async def _sync_servers_and_routes(self, desired: DesiredProxyState) -> None:
+        before, self._servers = self._servers, assign_slots(desired.tasks, self._servers)
+        removed = removed_route_slots(before, self._servers)
+        remaining = {key: server for key, server in before.items() if key not in removed}
+        commands = (
+            *add_server_commands(desired.sites, before, self._servers),
+            *slot_update_commands(remaining, self._servers),
+        )
+        in_sync = await self._send_commands(commands) and self._passed_generation == self._sockets.generation
         try:
-            await self._sync_routes(wanted, obeyed)
+            await self._sync_routes(desired, in_sync)
         finally:
-            await self._send_commands([*slot_update_commands(ended, {})])  # a shorter path may now serve these requests
+            # a shorter path may now serve these requests
+            await self._send_commands([*slot_update_commands(removed, {})])
 
-    async def _sync_routes(self, wanted: DesiredProxyState, obeyed: bool) -> None:
+    async def _sync_routes(self, desired: DesiredProxyState, in_sync: bool) -> None:
         """Apply routes and certificates, by hot update if possible.
 
-        `obeyed` is whether the active process has the current tasks and sockets.
+        `in_sync` is whether the active process has the current tasks and sockets.
         """
-        if wanted.needs is None and self.processes.pid:
+        if desired.needs is None and self.processes.pid:
             return  # keep the existing configuration until a manager responds
-        needs = wanted.needs or ProxyInputs()
-        plan = self._build_plan(wanted, needs)
-        if obeyed and (plan, needs.certificates) == self._applied:
+        inputs = desired.needs or ProxyInputs()
+        plan = self._build_plan(desired, inputs)
+        if in_sync and (plan, inputs.certificates) == self._applied:
             return
-        shown = self._select_certificates(plan, needs)
-        if obeyed and await self._try_hot_update(plan, shown):
+        pems = self._select_certificates(plan, inputs)
+        if in_sync and await self._try_hot_update(plan, pems):
             pass
         elif is_localhost_only(plan.sites) and not self._had_connection and not self.processes.pid:
             self._watch_sockets()
             return
         else:
-            await self._reload(plan, {certificate_path(name): pem for name, pem in shown.items()})
-        self._applied, self._active_certificates = (plan, needs.certificates), shown
+            await self._reload(plan, {certificate_path(name): pem for name, pem in pems.items()})
+        self._applied, self._active_certificates = (plan, inputs.certificates), pems
 
-    async def _try_hot_update(self, plan: ProxyPlan, shown: Mapping[str, bytes]) -> bool:
+    async def _try_hot_update(self, plan: ProxyPlan, pems: Mapping[str, bytes]) -> bool:
         """Try to update the active process in place. Return False if a reload is required."""
         if self.processes.is_outdated or config_fingerprint(plan) != read_fingerprint(
             self.processes.read_file(CONFIG_FILE)
         ):
             return False
-        new = {name: pem for name, pem in shown.items() if pem != self._active_certificates.get(name)}
+        new = {name: pem for name, pem in pems.items() if pem != self._active_certificates.get(name)}
         try:
             await apply_hot_update(self.processes, render_maps(plan), new)
         except Unavailable as error:
@@ -290,16 +294,16 @@ class WebProxy:
             return False
         return True
 
-    def _build_plan(self, wanted: DesiredProxyState, needs: ProxyInputs) -> ProxyPlan:
+    def _build_plan(self, desired: DesiredProxyState, inputs: ProxyInputs) -> ProxyPlan:
         servers: dict[str, list[str]] = {}
         for site, name in sorted(self._servers):
             servers.setdefault(site, []).append(name)
         return ProxyPlan(
-            sites=wanted.sites,
+            sites=desired.sites,
             servers=servers,
             spare=self._backends.spare_sites(),
-            sources=wanted.own,
-            settings=needs.settings,
+            sources=desired.own,
+            settings=inputs.settings,
             plain=self._sockets.count("PLAIN"),
             secure=self._sockets.count("SECURE"),
             logged=self._access_log is not None,
@@ -312,15 +316,15 @@ class WebProxy:
 
         return LocalCA(self._ca_dir)
 
-    def _select_certificates(self, plan: ProxyPlan, needs: ProxyInputs) -> dict[str, bytes]:
+    def _select_certificates(self, plan: ProxyPlan, inputs: ProxyInputs) -> dict[str, bytes]:
         from worker.proxy.certificates import select_certificates
 
-        wished = tls_hostnames(plan.sites)
-        there = {
+        hostnames = tls_hostnames(plan.sites)
+        current = {
             name: self._active_certificates.get(name) or self.processes.read_file(certificate_path(name))
-            for name in wished
+            for name in hostnames
         }
-        return select_certificates(wished, needs, there, self.local_ca)
+        return select_certificates(hostnames, inputs, current, self.local_ca)
 
     async def _send_commands(self, commands: Iterable[str]) -> bool:
         """Send commands to the active process and return whether it accepted all of them.
@@ -336,33 +340,33 @@ class WebProxy:
         except Unavailable:
             return False
 
-    async def _reload(self, plan: ProxyPlan, shown: Mapping[str, bytes]) -> None:
+    async def _reload(self, plan: ProxyPlan, pems: Mapping[str, bytes]) -> None:
         """Start a new HAProxy, dropping any raw lines that it rejects so that one service cannot break every route.
 
         The fingerprint is written only once the process is running. If the daemon is killed earlier, the next daemon therefore
         reloads.
         """
-        refused: dict[str, str] = {}
-        wanted, turn = config_fingerprint(plan), self._sockets.generation
-        before = {name: self.processes.read_file(name) for name in (*render_files(plan, self._servers), *shown)}
+        rejected: dict[str, str] = {}
+        fingerprint, generation = config_fingerprint(plan), self._sockets.generation
+        before = {name: self.processes.read_file(name) for name in (*render_files(plan, self._servers), *pems)}
         while True:
-            made = render_files(plan, self._servers)
-            self.processes.write_files({**made, **shown})
+            files = render_files(plan, self._servers)
+            self.processes.write_files({**files, **pems})
             try:
                 await self._start_process()
             except Unavailable as error:
-                plan, at = drop_rejected_raw_lines(plan, made[CONFIG_FILE], error.message)
-                if not at:
+                plan, route = drop_rejected_raw_lines(plan, files[CONFIG_FILE], error.message)
+                if not route:
                     self.processes.write_files(before)  # restore the files of the process that keeps running
                     raise
-                refused[at] = strip_error_location(error.message)
-                log.warning("raw lines of a web address are left out", address=at, error=refused[at])
+                rejected[route] = strip_error_location(error.message)
+                log.warning("raw lines of a web address are left out", address=route, error=rejected[route])
             else:
                 break
         self.processes.write_files(
-            {CONFIG_FILE: wanted + made[CONFIG_FILE], RAW_ERRORS_FILE: msgspec.json.encode(refused)}
+            {CONFIG_FILE: fingerprint + files[CONFIG_FILE], RAW_ERRORS_FILE: msgspec.json.encode(rejected)}
         )
-        self._passed_generation, self.raw_config_errors = turn, refused
+        self._passed_generation, self.raw_config_errors = generation, rejected
 
     async def _start_process(self) -> None:
         with ExitStack() as stack:
@@ -392,7 +396,7 @@ class WebProxy:
             for port in sorted(self._sockets.conflicts)
         )
 
-    def _set_error(self, trouble: str, *, aloud: bool = True) -> None:
-        if aloud and trouble and trouble != self.error:
-            log.warning("web addresses do not lead to their services on this node", error=trouble)
-        self.error = trouble
+    def _set_error(self, error: str, *, aloud: bool = True) -> None:
+        if aloud and error and error != self.error:
+            log.warning("web addresses do not lead to their services on this node", error=error)
+        self.error = error

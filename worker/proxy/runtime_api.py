@@ -29,42 +29,42 @@ class HAProxyClient:
 
     async def run_commands(self, commands: Iterable[str]) -> list[str]:
         """Run the commands and return HAProxy's error messages for those that it rejected."""
-        said = [
+        output = [
             line.strip() for command in _batch_commands(commands) for line in (await self.request(command)).splitlines()
         ]
-        return [line for line in said if line and not line.startswith(_SUCCESS_MESSAGES)]
+        return [line for line in output if line and not line.startswith(_SUCCESS_MESSAGES)]
 
     async def get_pid(self, limit: float | None = RESPONSE_TIMEOUT) -> int:
         """Return HAProxy's PID. If `limit` is None, wait until it is ready to serve."""
         lines = (await self.request("show info", limit)).splitlines()
-        said = dict(line.split(": ", 1) for line in lines if ": " in line)
-        if "Pid" not in said:
+        info = dict(line.split(": ", 1) for line in lines if ": " in line)
+        if "Pid" not in info:
             raise Unavailable("HAProxy has ended")
-        return int(said["Pid"])
+        return int(info["Pid"])
 
     async def get_servers(self) -> ServerSlots:
         """Return the current state of all server slots."""
-        said = await self.request("show servers state")
-        rows = [line.split() for line in said.splitlines() if line.count(" ") > 18 and not line.startswith("#")]
+        output = await self.request("show servers state")
+        rows = [line.split() for line in output.splitlines() if line.count(" ") > 18 and not line.startswith("#")]
         return {(row[1], row[3]): _parse_server(row) for row in rows if "." in row[3]}
 
-    async def get_counters(self, of: int = SERVER_STATS) -> list[dict[str, str]]:
+    async def get_counters(self, kind: int = SERVER_STATS) -> list[dict[str, str]]:
         """Return the counters of each server or backend, named as in the management guide, section 9.1."""
-        said = await self.request(f"show stat -1 {of} -1")
-        return [*csv.DictReader(said.removeprefix("# ").strip().splitlines())]
+        output = await self.request(f"show stat -1 {kind} -1")
+        return [*csv.DictReader(output.removeprefix("# ").strip().splitlines())]
 
     async def set_certificate(self, certificate: str, pem: bytes, host: str = "") -> None:
         """Load `pem` under the file name `certificate`. Pass `host` if the certificate is new and must be added to the crt-list."""
-        new, listed = "", ""
+        create, add_to_list = "", ""
         if host:
-            new, listed = (
+            create, add_to_list = (
                 f"new ssl cert {certificate};",
                 f";add ssl crt-list {CRT_LIST_FILE} <<\n{certificate} {host}\n",
             )
-        await self.request(f"{new}set ssl cert {certificate} <<\n{pem.decode().strip()}\n")
-        said = await self.request(f"commit ssl cert {certificate}{listed}")
-        if said.count("Success") <= bool(host):
-            raise Unavailable(f"HAProxy refuses {certificate}: {' '.join(said.split())}")
+        await self.request(f"{create}set ssl cert {certificate} <<\n{pem.decode().strip()}\n")
+        output = await self.request(f"commit ssl cert {certificate}{add_to_list}")
+        if output.count("Success") <= bool(host):
+            raise Unavailable(f"HAProxy refuses {certificate}: {' '.join(output.split())}")
 
     async def remove_certificate(self, certificate: str) -> None:
         await self.request(f"del ssl crt-list {CRT_LIST_FILE} {certificate};del ssl cert {certificate}")

@@ -48,11 +48,11 @@ def build_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[Site, ...]:
 
     Services share a route only if all of them set a weight; otherwise the first one without a weight gets it.
     """
-    found: defaultdict[str, list[ServicePool]] = defaultdict(list)
+    pools: defaultdict[str, list[ServicePool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
-        for address in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
-            found[address.host_path].append(ServicePool(endpoint.service_id, address, endpoint.wakes))
-    return tuple(Site(_backend_name(at), _select_pools(found[at])) for at in sorted(found))
+        for route in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
+            pools[route.host_path].append(ServicePool(endpoint.service_id, route, endpoint.wakes))
+    return tuple(Site(_backend_name(key), _select_pools(pools[key])) for key in sorted(pools))
 
 
 def _select_pools(pools: list[ServicePool]) -> tuple[ServicePool, ...]:
@@ -61,39 +61,41 @@ def _select_pools(pools: list[ServicePool]) -> tuple[ServicePool, ...]:
     return (next(pool for pool in pools if not pool.address.weight),)
 
 
-def _backend_name(at: str) -> str:
-    host, slash, path = at.partition("/")
+def _backend_name(host_path: str) -> str:
+    host, slash, path = host_path.partition("/")
     if not slash:
         return quoting.sanitize_name(host)
-    return quoting.sanitize_name(f"{host}_{path}"[:100]) + f"_{hashlib.sha256(at.encode()).hexdigest()[:8]}"
+    return quoting.sanitize_name(f"{host}_{path}"[:100]) + f"_{hashlib.sha256(host_path.encode()).hexdigest()[:8]}"
 
 
 def compute_task_weights(
-    sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint], reaches: Callable[[str], bool] = lambda address: True
+    sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint], can_reach: Callable[[str], bool] = lambda address: True
 ) -> TaskWeights:
-    """Return the weight of each ready task for which `reaches` is true, by site and service."""
-    known = {endpoint.service_id: endpoint.backends for endpoint in endpoints if endpoint.web}
-    found: TaskWeights = {}
+    """Return the weight of each ready task for which `can_reach` is true, by site and service."""
+    backends = {endpoint.service_id: endpoint.backends for endpoint in endpoints if endpoint.web}
+    result: TaskWeights = {}
     for site in sites:
-        places = {pool.service: [*_task_addresses(pool.address, known[pool.service], reaches)] for pool in site.pools}
-        weights = _per_task_weights({pool.service: pool.address.weight for pool in site.pools}, places)
-        for service, there in places.items():
-            found[site.name, service] = dict.fromkeys(there, weights[service])
-    return found
+        targets = {
+            pool.service: [*_task_addresses(pool.address, backends[pool.service], can_reach)] for pool in site.pools
+        }
+        weights = _per_task_weights({pool.service: pool.address.weight for pool in site.pools}, targets)
+        for service, addresses in targets.items():
+            result[site.name, service] = dict.fromkeys(addresses, weights[service])
+    return result
 
 
-def _task_addresses(address: WebRoute, backends: Iterable[Backend], reaches: Callable[[str], bool]) -> Iterator[str]:
+def _task_addresses(route: WebRoute, backends: Iterable[Backend], can_reach: Callable[[str], bool]) -> Iterator[str]:
     for backend in backends:
-        port = address.port or backend.web_port
-        ip = next((one for one in (backend.address, backend.address6) if one and reaches(one)), "")
+        port = route.port or backend.web_port
+        ip = next((addr for addr in (backend.address, backend.address6) if addr and can_reach(addr)), "")
         if backend.ready and port and ip:
             yield f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
 
 
-def _per_task_weights(wanted: Mapping[str, int], places: Mapping[str, list[str]]) -> dict[str, int]:
+def _per_task_weights(weights: Mapping[str, int], targets: Mapping[str, list[str]]) -> dict[str, int]:
     """Return each service's per-task weight, so that its tasks together receive the service's share of traffic."""
-    if len(places) == 1:
-        return dict.fromkeys(places, 1)
-    shares = {service: wanted[service] / max(1, len(there)) for service, there in places.items()}
-    most = max(shares[service] for service in places if places[service] or not any(places.values()))
-    return {service: max(1, min(MAX_WEIGHT, round(MAX_WEIGHT * share / most))) for service, share in shares.items()}
+    if len(targets) == 1:
+        return dict.fromkeys(targets, 1)
+    shares = {service: weights[service] / max(1, len(addresses)) for service, addresses in targets.items()}
+    largest = max(shares[service] for service in targets if targets[service] or not any(targets.values()))
+    return {service: max(1, min(MAX_WEIGHT, round(MAX_WEIGHT * share / largest))) for service, share in shares.items()}

@@ -28,39 +28,43 @@ def assign_slots(tasks: TaskWeights, before: Mapping[tuple[str, str], ServerSlot
     A new task gets the slot that has been free longest, because connections to a slot's previous task may still be open. Free
     slots are ordered by when they were freed.
     """
-    had: dict[tuple[str, str], ServerSlots] = {}
+    current: dict[tuple[str, str], ServerSlots] = {}
     for (site, name), server in before.items():
-        had.setdefault((site, name.rpartition(".")[0]), {})[site, name] = server
-    found: ServerSlots = {}
-    for (site, service), wanted in tasks.items():
-        found |= _assign_service_slots(wanted, _resize_slots(site, service, had.get((site, service), {}), len(wanted)))
-    return found
+        current.setdefault((site, name.rpartition(".")[0]), {})[site, name] = server
+    slots: ServerSlots = {}
+    for (site, service), weights in tasks.items():
+        slots |= _assign_service_slots(
+            weights, _resize_slots(site, service, current.get((site, service), {}), len(weights))
+        )
+    return slots
 
 
-def _resize_slots(site: str, service: str, had: ServerSlots, count: int) -> ServerSlots:
-    room = max(MIN_SLOTS, 2 * count)
-    if max(1, count) <= len(had) <= 4 * room:
-        return had
-    return {(site, f"{service}.{number}"): FREE_SLOT for number in range(room)} | (had if count > len(had) else {})
+def _resize_slots(site: str, service: str, current: ServerSlots, count: int) -> ServerSlots:
+    capacity = max(MIN_SLOTS, 2 * count)
+    if max(1, count) <= len(current) <= 4 * capacity:
+        return current
+    return {(site, f"{service}.{number}"): FREE_SLOT for number in range(capacity)} | (
+        current if count > len(current) else {}
+    )
 
 
-def _assign_service_slots(wanted: Mapping[str, int], had: ServerSlots) -> ServerSlots:
-    stays = {server.place for server in had.values()} & wanted.keys()
-    new = iter([place for place in wanted if place not in stays])
-    kept, freed = {}, {}
-    for key, server in had.items():
-        if server.place in stays:
-            kept[key] = ServerSlot(server.place, wanted[server.place])
+def _assign_service_slots(weights: Mapping[str, int], current: ServerSlots) -> ServerSlots:
+    retained = {server.place for server in current.values()} & weights.keys()
+    new = iter([target for target in weights if target not in retained])
+    slots, freed = {}, {}
+    for key, server in current.items():
+        if server.place in retained:
+            slots[key] = ServerSlot(server.place, weights[server.place])
         elif server.place:
             freed[key] = FREE_SLOT
         else:
-            kept[key] = _next_assignment(new, wanted)
-    return kept | {key: _next_assignment(new, wanted) for key in freed}
+            slots[key] = _next_assignment(new, weights)
+    return slots | {key: _next_assignment(new, weights) for key in freed}
 
 
-def _next_assignment(new: Iterator[str], wanted: Mapping[str, int]) -> ServerSlot:
-    place = next(new, "")
-    return ServerSlot(place, wanted[place]) if place else FREE_SLOT
+def _next_assignment(new: Iterator[str], weights: Mapping[str, int]) -> ServerSlot:
+    target = next(new, "")
+    return ServerSlot(target, weights[target]) if target else FREE_SLOT
 
 
 def slot_update_commands(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> Iterator[str]:
@@ -78,5 +82,5 @@ def slot_update_commands(before: Mapping[tuple[str, str], ServerSlot], after: Se
 
 def removed_route_slots(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> ServerSlots:
     """Return the slots of routes that no longer exist."""
-    stay = {site for site, _ in after}
-    return {key: server for key, server in before.items() if key[0] not in stay}
+    remaining = {site for site, _ in after}
+    return {key: server for key, server in before.items() if key[0] not in remaining}

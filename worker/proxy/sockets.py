@@ -27,7 +27,7 @@ class ProxySockets:
     """
 
     def __init__(self) -> None:
-        self._listeners: dict[str, list[socket.socket]] = {part: [] for part in PROXY_PORTS}
+        self._listeners: dict[str, list[socket.socket]] = {kind: [] for kind in PROXY_PORTS}
         self.conflicts: set[int] = set()
         self.generation = 0
 
@@ -36,27 +36,27 @@ class ProxySockets:
 
         A `published` port is skipped even if it could be bound, because the firewall forwards it elsewhere.
         """
-        wanted = _LOOPBACK_ADDRESSES if near else _WILDCARD_ADDRESSES
+        addresses = _LOOPBACK_ADDRESSES if near else _WILDCARD_ADDRESSES
         self.conflicts = set()
-        for part, port in PROXY_PORTS.items():
-            if published(port) or {bound_address(one) for one in self._listeners[part]} - {*wanted}:
-                self._shut_down_port(part)
+        for kind, port in PROXY_PORTS.items():
+            if published(port) or {bound_address(sock) for sock in self._listeners[kind]} - {*addresses}:
+                self._shut_down_port(kind)
             if published(port):
                 self.conflicts.add(port)
                 continue
             try:
-                self._listen(part, port, wanted)
+                self._listen(kind, port, addresses)
             except OSError as error:
                 if error.errno not in (errno.EADDRINUSE, errno.EACCES):
                     raise
-                self._shut_down_port(part)
+                self._shut_down_port(kind)
                 self.conflicts.add(port)
 
-    def _listen(self, part: str, port: int, wanted: tuple[str, ...]) -> None:
-        for address in wanted:
-            if address not in {bound_address(one) for one in self._listeners[part]}:
+    def _listen(self, kind: str, port: int, addresses: tuple[str, ...]) -> None:
+        for address in addresses:
+            if address not in {bound_address(sock) for sock in self._listeners[kind]}:
                 with suppress(_AddressUnavailable):
-                    self._listeners[part].append(_open_listener(address, port))
+                    self._listeners[kind].append(_open_listener(address, port))
                     self.generation += 1
 
     def yield_port(self, port: int) -> bool:
@@ -64,62 +64,62 @@ class ProxySockets:
 
         Return False unless they are loopback-only.
         """
-        part = next((part for part, number in PROXY_PORTS.items() if number == port), "")
-        if not self._listeners.get(part) or bound_address(self._listeners[part][0]) not in _LOOPBACK_ADDRESSES:
+        kind = next((kind for kind, number in PROXY_PORTS.items() if number == port), "")
+        if not self._listeners.get(kind) or bound_address(self._listeners[kind][0]) not in _LOOPBACK_ADDRESSES:
             return False
-        self._shut_down_port(part)
+        self._shut_down_port(kind)
         return True
 
-    def _shut_down_port(self, part: str) -> None:
-        for one in self._listeners[part]:
+    def _shut_down_port(self, kind: str) -> None:
+        for sock in self._listeners[kind]:
             with suppress(OSError):
-                one.shutdown(socket.SHUT_RDWR)  # also affects HAProxy's copy
-            one.close()
+                sock.shutdown(socket.SHUT_RDWR)  # also affects HAProxy's copy
+            sock.close()
             self.generation += 1
-        self._listeners[part] = []
+        self._listeners[kind] = []
 
     def close(self) -> None:
         """Close only the daemon's descriptors. HAProxy keeps listening."""
-        for one in (one for held in self._listeners.values() for one in held):
-            one.close()
-        self._listeners = {part: [] for part in PROXY_PORTS}
+        for sock in (sock for socks in self._listeners.values() for sock in socks):
+            sock.close()
+        self._listeners = {kind: [] for kind in PROXY_PORTS}
 
     def shut_down(self) -> None:
-        for part in PROXY_PORTS:
-            self._shut_down_port(part)
+        for kind in PROXY_PORTS:
+            self._shut_down_port(kind)
 
-    def count(self, part: str) -> int:
-        return len(self._listeners[part])
+    def count(self, kind: str) -> int:
+        return len(self._listeners[kind])
 
     def is_listening_on(self, port: int) -> bool:
-        return any(self._listeners[part] for part, number in PROXY_PORTS.items() if number == port)
+        return any(self._listeners[kind] for kind, number in PROXY_PORTS.items() if number == port)
 
     def fds_by_variable(self) -> dict[str, int]:
         """Return the descriptors, keyed by the environment variables that the configuration references."""
-        return {f"{part}{number}": one.fileno() for part, number, one in self._enumerate_sockets()}
+        return {f"{kind}{index}": sock.fileno() for kind, index, sock in self._enumerate_sockets()}
 
     def _enumerate_sockets(self) -> Iterator[tuple[str, int, socket.socket]]:
-        return ((part, number, one) for part, held in self._listeners.items() for number, one in enumerate(held))
+        return ((kind, index, sock) for kind, socks in self._listeners.items() for index, sock in enumerate(socks))
 
-    def adopt(self, process: int) -> None:
+    def adopt(self, pid: int) -> None:
         """Duplicate the listening sockets that were passed to a running HAProxy. Raises OSError."""
-        for name, number in sorted(_read_environment(process).items()):
-            part = name.rstrip("0123456789")
-            if part in PROXY_PORTS:
-                one = socket.socket(fileno=dup_from_process(process, int(number)))
-                if one.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
-                    self._listeners[part].append(one)
+        for name, fd in sorted(_read_environment(pid).items()):
+            kind = name.rstrip("0123456789")
+            if kind in PROXY_PORTS:
+                sock = socket.socket(fileno=dup_from_process(pid, int(fd)))
+                if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+                    self._listeners[kind].append(sock)
                 else:
-                    one.close()
+                    sock.close()
 
 
-def bound_address(one: socket.socket) -> str:
-    name: tuple[str, int] = one.getsockname()
+def bound_address(sock: socket.socket) -> str:
+    name: tuple[str, int] = sock.getsockname()
     return name[0]
 
 
-def _read_environment(process: int) -> Mapping[str, str]:
-    lines = Path(f"/proc/{process}/environ").read_bytes().split(b"\0")
+def _read_environment(pid: int) -> Mapping[str, str]:
+    lines = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
     return {name: value for name, _, value in (os.fsdecode(line).partition("=") for line in lines)}
 
 
@@ -130,18 +130,18 @@ class _AddressUnavailable(Exception):
 def _open_listener(address: str, port: int) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
-        made = socket.socket(family, socket.SOCK_STREAM)
+        sock = socket.socket(family, socket.SOCK_STREAM)
     except OSError:
         raise _AddressUnavailable from None
     try:
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
-            made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        made.bind((address, port))
-        made.listen(_BACKLOG)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        sock.bind((address, port))
+        sock.listen(_BACKLOG)
     except OSError as error:
-        made.close()
+        sock.close()
         if error.errno == errno.EADDRNOTAVAIL:
             raise _AddressUnavailable from None
         raise
-    return made
+    return sock

@@ -19,11 +19,10 @@ _SPARE_NAME_PATTERN = re.compile(r"spare\.(\d+)")
 DEFAULT_SITE = Site("any", (ServicePool("", WebRoute()),))
 
 
-def has_default_settings(address: WebRoute) -> bool:
+def has_default_settings(route: WebRoute) -> bool:
     """Return whether the route has no custom settings and can therefore use a spare backend."""
     return (
-        replace(address, host="", path="", port=0, certificate="", exact=False, weight=0, also=[])
-        == DEFAULT_SITE.address
+        replace(route, host="", path="", port=0, certificate="", exact=False, weight=0, also=[]) == DEFAULT_SITE.address
     )
 
 
@@ -37,19 +36,19 @@ class BackendAllocator:
         """Start from `known`, the existing backend of each route. If it is empty, the first routes get backends named after them."""
         self._backend_by_route = {**known}
         self._next_spare = 1 + max(
-            (int(found[1]) for found in map(_SPARE_NAME_PATTERN.fullmatch, known.values()) if found), default=-1
+            (int(match[1]) for match in map(_SPARE_NAME_PATTERN.fullmatch, known.values()) if match), default=-1
         )
 
     def assign(self, sites: Iterable[Site], *, forget: bool = True) -> tuple[Site, ...]:
         """Return the sites with their backend names. If `forget` is set, drop the assignments of all other routes."""
         first = not self._backend_by_route
-        found = {
+        names = {
             site.address.host_path: self._backend_by_route.get(site.address.host_path)
             or self._allocate_name(site, first)
             for site in sites
         }
-        self._backend_by_route = found if forget else {**self._backend_by_route, **found}
-        return tuple(Site(found[site.address.host_path], site.pools) for site in sites)
+        self._backend_by_route = names if forget else {**self._backend_by_route, **names}
+        return tuple(Site(names[site.address.host_path], site.pools) for site in sites)
 
     def _allocate_name(self, site: Site, first: bool) -> str:
         if first:

@@ -80,9 +80,9 @@ async def ensure_profile_loaded(profile: str) -> None:
         "apparmor_parser", "--replace", "--skip-cache",
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE,
     )  # fmt: skip
-    _, complaint = await process.communicate(_profile_source().encode())
+    _, stderr = await process.communicate(_profile_source().encode())
     if process.returncode:
-        reason = complaint.decode(errors="replace").strip()
+        reason = stderr.decode(errors="replace").strip()
         raise ShoalError(f"the AppArmor profile {DEFAULT_PROFILE!r} could not be loaded: {reason}")
     _loaded_by_this_process.add(profile)
 

@@ -28,13 +28,13 @@ _V1_BLKIO_FILES = {
 
 def read_stats(cgroup: Cgroup) -> dict[str, Any]:
     """Return one sample. The counters are zero if the cgroup no longer exists."""
-    two = cgroup.hierarchies.version == 2
-    cpu = _cpu_v2(cgroup) if two else _cpu_v1(cgroup)
+    is_v2 = cgroup.hierarchies.version == 2
+    cpu = _cpu_v2(cgroup) if is_v2 else _cpu_v1(cgroup)
     cpu |= {"system_cpu_usage": _host_cpu_total(), "online_cpus": len(os.sched_getaffinity(0))}
     return {
         "cpu_stats": cpu,
-        "memory_stats": _memory_v2(cgroup) if two else _memory_v1(cgroup),
-        "blkio_stats": _blkio_v2(cgroup) if two else _blkio_v1(cgroup),
+        "memory_stats": _memory_v2(cgroup) if is_v2 else _memory_v1(cgroup),
+        "blkio_stats": _blkio_v2(cgroup) if is_v2 else _blkio_v1(cgroup),
         "pids_stats": _pids_stats(cgroup),
     }
 
@@ -44,25 +44,25 @@ def read_usage(cgroup: Cgroup) -> ResourceUsage:
     memory = cgroup.controller_dir("memory")
     if cgroup.hierarchies.version == 2:
         cpu = read_flat_keyed(cgroup.controller_dir("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
-        whole, disks = read_cgroup_int(memory / "memory.current"), _blkio_v2(cgroup)
+        usage, disks = read_cgroup_int(memory / "memory.current"), _blkio_v2(cgroup)
     else:
         cpu = read_cgroup_int(cgroup.controller_dir("cpuacct") / "cpuacct.usage") or 0
-        whole, disks = (
+        usage, disks = (
             read_cgroup_int(memory / "memory.usage_in_bytes"),
             {_IO_BYTES_KEY: _read_blkio_v1_entries(cgroup, _V1_BLKIO_FILES[_IO_BYTES_KEY])},
         )
-    detail = {"usage": whole, "stats": read_flat_keyed(memory / "memory.stat")}
+    detail = {"usage": usage, "stats": read_flat_keyed(memory / "memory.stat")}
     return ResourceUsage(cpu, memory_working_set(detail), sum(block_io_bytes({"blkio_stats": disks})))
 
 
 def _cpu_v1(cgroup: Cgroup) -> dict[str, Any]:
-    folder = cgroup.controller_dir("cpuacct")
-    modes = read_flat_keyed(folder / "cpuacct.stat")
+    directory = cgroup.controller_dir("cpuacct")
+    modes = read_flat_keyed(directory / "cpuacct.stat")
     throttling = read_flat_keyed(cgroup.controller_dir("cpu") / "cpu.stat")
     return {
         "cpu_usage": {
-            "total_usage": read_cgroup_int(folder / "cpuacct.usage") or 0,
-            "percpu_usage": [int(ns) for ns in read_cgroup_file(folder / "cpuacct.usage_percpu").split()],
+            "total_usage": read_cgroup_int(directory / "cpuacct.usage") or 0,
+            "percpu_usage": [int(ns) for ns in read_cgroup_file(directory / "cpuacct.usage_percpu").split()],
             "usage_in_kernelmode": modes.get("system", 0) * _NS_PER_TICK,
             "usage_in_usermode": modes.get("user", 0) * _NS_PER_TICK,
         },
@@ -97,8 +97,8 @@ def _host_cpu_total() -> int:
 
 def host_cpu_busy_time() -> int:
     """Return the time that all CPUs have spent busy, in nanoseconds."""
-    spent = _host_cpu_times()
-    return sum(spent) - sum(spent[3:5])  # idle and iowait
+    times = _host_cpu_times()
+    return sum(times) - sum(times[3:5])  # idle and iowait
 
 
 def _host_cpu_times() -> list[int]:
@@ -108,24 +108,24 @@ def _host_cpu_times() -> list[int]:
 
 
 def _memory_v1(cgroup: Cgroup) -> dict[str, Any]:
-    folder = cgroup.controller_dir("memory")
+    directory = cgroup.controller_dir("memory")
     return {
-        "usage": read_cgroup_int(folder / "memory.usage_in_bytes") or 0,
-        "max_usage": read_cgroup_int(folder / "memory.max_usage_in_bytes") or 0,
-        "failcnt": read_cgroup_int(folder / "memory.failcnt") or 0,
-        "limit": _effective_memory_limit(read_cgroup_int(folder / "memory.limit_in_bytes")),
-        "stats": read_flat_keyed(folder / "memory.stat"),
+        "usage": read_cgroup_int(directory / "memory.usage_in_bytes") or 0,
+        "max_usage": read_cgroup_int(directory / "memory.max_usage_in_bytes") or 0,
+        "failcnt": read_cgroup_int(directory / "memory.failcnt") or 0,
+        "limit": _effective_memory_limit(read_cgroup_int(directory / "memory.limit_in_bytes")),
+        "stats": read_flat_keyed(directory / "memory.stat"),
     }
 
 
 def _memory_v2(cgroup: Cgroup) -> dict[str, Any]:
-    folder = cgroup.controller_dir("memory")
-    failures = read_flat_keyed(folder / "memory.events").get("oom", 0)
+    directory = cgroup.controller_dir("memory")
+    failures = read_flat_keyed(directory / "memory.events").get("oom", 0)
     return {
-        "usage": read_cgroup_int(folder / "memory.current") or 0,
+        "usage": read_cgroup_int(directory / "memory.current") or 0,
         **({"failcnt": failures} if failures else {}),
-        "limit": _effective_memory_limit(read_cgroup_int(folder / "memory.max")),
-        "stats": read_flat_keyed(folder / "memory.stat"),
+        "limit": _effective_memory_limit(read_cgroup_int(directory / "memory.max")),
+        "stats": read_flat_keyed(directory / "memory.stat"),
     }
 
 
@@ -141,9 +141,9 @@ def host_memory() -> int:
 
 
 def _pids_stats(cgroup: Cgroup) -> dict[str, int]:
-    folder = cgroup.controller_dir("pids")
-    limit = read_cgroup_int(folder / "pids.max")
-    return {"current": read_cgroup_int(folder / "pids.current") or 0} | ({"limit": limit} if limit else {})
+    directory = cgroup.controller_dir("pids")
+    limit = read_cgroup_int(directory / "pids.max")
+    return {"current": read_cgroup_int(directory / "pids.current") or 0} | ({"limit": limit} if limit else {})
 
 
 def _blkio_v1(cgroup: Cgroup) -> dict[str, Any]:
@@ -152,29 +152,31 @@ def _blkio_v1(cgroup: Cgroup) -> dict[str, Any]:
 
 def _read_blkio_v1_entries(cgroup: Cgroup, files: Iterable[str]) -> list[dict[str, Any]]:
     """Return the entries of the first non-empty file in `files`."""
-    folder = cgroup.controller_dir("blkio")
-    return next((entries for file in files if (entries := _parse_blkio_entries(read_cgroup_file(folder / file)))), [])
+    directory = cgroup.controller_dir("blkio")
+    return next(
+        (entries for file in files if (entries := _parse_blkio_entries(read_cgroup_file(directory / file)))), []
+    )
 
 
 def _parse_blkio_entries(text: str) -> list[dict[str, Any]]:
     """Parse lines such as "8:0 Read 4096", or "8:0 4096" in files without an operation column."""
     entries = []
-    for words in map(str.split, text.splitlines()):
-        if len(words) >= 2 and ":" in words[0]:
-            major, minor = words[0].split(":")
-            operation = words[1].lower() if len(words) == 3 else ""
-            entries.append({"major": int(major), "minor": int(minor), "op": operation, "value": int(words[-1])})
+    for fields in map(str.split, text.splitlines()):
+        if len(fields) >= 2 and ":" in fields[0]:
+            major, minor = fields[0].split(":")
+            operation = fields[1].lower() if len(fields) == 3 else ""
+            entries.append({"major": int(major), "minor": int(minor), "op": operation, "value": int(fields[-1])})
     return entries
 
 
 def _blkio_v2(cgroup: Cgroup) -> dict[str, Any]:
     """Parse io.stat, whose lines look like "8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=5 dios=6"."""
-    shaped: dict[str, Any] = dict.fromkeys(_V1_BLKIO_FILES)
+    stats: dict[str, Any] = dict.fromkeys(_V1_BLKIO_FILES)
     sizes, counts = [], []
-    for words in map(str.split, read_cgroup_file(cgroup.controller_dir("io") / "io.stat").splitlines()):
-        major, minor = words[0].split(":")
-        values = dict(word.split("=") for word in words[1:] if "=" in word)
+    for fields in map(str.split, read_cgroup_file(cgroup.controller_dir("io") / "io.stat").splitlines()):
+        major, minor = fields[0].split(":")
+        values = dict(field.split("=") for field in fields[1:] if "=" in field)
         device: dict[str, Any] = {"major": int(major), "minor": int(minor)}
         sizes += [device | {"op": op, "value": int(values.get(f"{op[0]}bytes", 0))} for op in ("read", "write")]
         counts += [device | {"op": op, "value": int(values.get(f"{op[0]}ios", 0))} for op in ("read", "write")]
-    return shaped | {"io_service_bytes_recursive": sizes, "io_serviced_recursive": counts}
+    return stats | {"io_service_bytes_recursive": sizes, "io_serviced_recursive": counts}

@@ -80,40 +80,40 @@ class Cgroup:
 
     def pids(self) -> list[int]:
         """Return the pids in this cgroup and its descendants."""
-        found: set[int] = set()
-        for folder, _, _ in os.walk(self.controller_dir("pids")):
-            found.update(int(pid) for pid in read_cgroup_file(Path(folder) / "cgroup.procs").split())
-        return sorted(found)
+        pids: set[int] = set()
+        for directory, _, _ in os.walk(self.controller_dir("pids")):
+            pids.update(int(pid) for pid in read_cgroup_file(Path(directory) / "cgroup.procs").split())
+        return sorted(pids)
 
     def is_freeze_requested(self) -> bool:
-        folder = self.controller_dir("freezer")
+        directory = self.controller_dir("freezer")
         if self.hierarchies.version == 2:
-            return read_cgroup_file(folder / "cgroup.freeze").strip() == "1"
-        return read_cgroup_file(folder / "freezer.state").strip() in ("FROZEN", "FREEZING")
+            return read_cgroup_file(directory / "cgroup.freeze").strip() == "1"
+        return read_cgroup_file(directory / "freezer.state").strip() in ("FROZEN", "FREEZING")
 
     def freeze(self) -> None:
         """Start freezing all processes; `is_fully_frozen` reports completion. Raises OSError."""
-        file, word = ("cgroup.freeze", "1") if self.hierarchies.version == 2 else ("freezer.state", "FROZEN")
-        (self.controller_dir("freezer") / file).write_text(word)
+        file, value = ("cgroup.freeze", "1") if self.hierarchies.version == 2 else ("freezer.state", "FROZEN")
+        (self.controller_dir("freezer") / file).write_text(value)
 
     def is_fully_frozen(self) -> bool:
         """Return whether freezing has completed. False for a deleted cgroup, because its processes may have run before they exited."""
-        folder = self.controller_dir("freezer")
+        directory = self.controller_dir("freezer")
         if self.hierarchies.version == 2:
-            return read_flat_keyed(folder / "cgroup.events").get("frozen") == 1
-        return read_cgroup_file(folder / "freezer.state").strip() == "FROZEN"
+            return read_flat_keyed(directory / "cgroup.events").get("frozen") == 1
+        return read_cgroup_file(directory / "freezer.state").strip() == "FROZEN"
 
     @property
     def thaw_command(self) -> tuple[Path, str]:
         """Return the control file and the value to write to it to thaw the cgroup."""
-        file, word = ("cgroup.freeze", "0") if self.hierarchies.version == 2 else ("freezer.state", "THAWED")
-        return self.controller_dir("freezer") / file, word
+        file, value = ("cgroup.freeze", "0") if self.hierarchies.version == 2 else ("freezer.state", "THAWED")
+        return self.controller_dir("freezer") / file, value
 
     def thaw(self) -> None:
         """Resume frozen processes so that they can handle signals. Idempotent."""
-        file, word = self.thaw_command
+        file, value = self.thaw_command
         with contextlib.suppress(OSError):
-            file.write_text(word)
+            file.write_text(value)
 
     def oom_kill_count(self) -> int:
         """Return the number of processes killed for exceeding the cgroup's memory limit."""
@@ -122,16 +122,16 @@ class Cgroup:
 
     def remove(self) -> bool:
         """Remove the cgroup from every hierarchy. Return False if an exiting process still keeps it busy. Idempotent."""
-        gone = True
+        removed = True
         for mount in self.hierarchies.mount_points():
-            for folder in _walk_bottom_up(mount / self._path):
+            for directory in _walk_bottom_up(mount / self._path):
                 try:
-                    folder.rmdir()
+                    directory.rmdir()
                 except FileNotFoundError:
                     pass
                 except OSError:
-                    gone = False
-        return gone
+                    removed = False
+        return removed
 
     def remove_if_empty(self) -> None:
         """Remove the cgroup if it has no processes and no child cgroups."""
@@ -141,8 +141,8 @@ class Cgroup:
 
 
 def _walk_bottom_up(top: Path) -> Iterator[Path]:
-    for folder, _, _ in os.walk(top, topdown=False):
-        yield Path(folder)
+    for directory, _, _ in os.walk(top, topdown=False):
+        yield Path(directory)
 
 
 def read_cgroup_file(path: Path) -> str:
@@ -162,4 +162,4 @@ def read_cgroup_int(path: Path) -> int | None:
 def read_flat_keyed(path: Path) -> dict[str, int]:
     """Read a file of "key value" lines."""
     lines = (line.split() for line in read_cgroup_file(path).splitlines())
-    return {words[0]: int(words[1]) for words in lines if len(words) == 2 and words[1].isdigit()}
+    return {fields[0]: int(fields[1]) for fields in lines if len(fields) == 2 and fields[1].isdigit()}

@@ -56,14 +56,14 @@ async def abort_creation(layout: BundleLayout) -> None:
 
 def _find_creator_pids(bundle: Path) -> list[int]:
     """Return the pids of the processes started with `--bundle` and this directory."""
-    wanted = b"--bundle\0" + os.fsencode(bundle) + b"\0"
-    found = []
+    needle = b"--bundle\0" + os.fsencode(bundle) + b"\0"
+    pids = []
     for entry in os.scandir("/proc"):
         if entry.name.isdigit():
             with contextlib.suppress(OSError):  # the process has exited
-                if wanted in Path(entry.path, "cmdline").read_bytes():
-                    found.append(int(entry.name))
-    return found
+                if needle in Path(entry.path, "cmdline").read_bytes():
+                    pids.append(int(entry.name))
+    return pids
 
 
 async def _destroy_cgroup(layout: BundleLayout, cgroup: Cgroup) -> None:
@@ -79,8 +79,8 @@ async def _destroy_cgroup(layout: BundleLayout, cgroup: Cgroup) -> None:
 
 async def _wait_for_monitors(layout: BundleLayout) -> None:
     """Wait for the monitors of the container and its execs, which exit once their processes have."""
-    for each in (layout, *(BundleLayout(layout.id, folder) for folder in layout.execs_dir.glob("*"))):
-        if monitor := each.monitor_pid():
+    for bundle in (layout, *(BundleLayout(layout.id, directory) for directory in layout.execs_dir.glob("*"))):
+        if monitor := bundle.monitor_pid():
             await wait_for_exit(monitor)
 
 

@@ -137,10 +137,10 @@ class ConmonRuntime:
         layout = self._layout(id)
         cgroup = self._cgroup(layout)
         pid = layout.pid()
-        inside = cgroup.pids()
-        if pid is None or pid not in inside:
+        pids = cgroup.pids()
+        if pid is None or pid not in pids:
             raise Conflict(f"container {id} is not running", ("container", id))
-        for target in inside if all else (pid,):
+        for target in pids if all else (pid,):
             signal_process(target, signal)
         if signal == signals.SIGKILL:
             cgroup.thaw()
@@ -226,9 +226,9 @@ class ConmonRuntime:
         if name in ("", self.oci.name):
             return self.oci
         if name not in self._extra_runtimes:
-            other = OciRuntime(self._settings, name)
-            await other.start_up()
-            self._extra_runtimes[name] = other
+            runtime = OciRuntime(self._settings, name)
+            await runtime.start_up()
+            self._extra_runtimes[name] = runtime
         return self._extra_runtimes[name]
 
     def _cgroup(self, layout: BundleLayout) -> Cgroup:

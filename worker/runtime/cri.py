@@ -44,15 +44,15 @@ class CriParser:
             stream = _STREAM_NUMBERS[name]
         except (ValueError, KeyError):
             return None
-        whole = flag[:1] == b"F"
-        if not whole or stream in self._partial_lines:
-            return self._join_partial(stream, time, data, whole)
+        final = flag[:1] == b"F"
+        if not final or stream in self._partial_lines:
+            return self._join_partial(stream, time, data, final)
         return LogLine(self.parse_timestamp(time), stream, data + b"\n")
 
-    def _join_partial(self, stream: int, time: bytes, data: bytes, whole: bool) -> LogLine | None:
+    def _join_partial(self, stream: int, time: bytes, data: bytes, final: bool) -> LogLine | None:
         first, joined = self._partial_lines.setdefault(stream, (time, bytearray()))
-        joined += data + b"\n" * whole
-        if not whole and len(joined) < MAX_LINE_SIZE:
+        joined += data + b"\n" * final
+        if not final and len(joined) < MAX_LINE_SIZE:
             return None
         del self._partial_lines[stream]
         return LogLine(self.parse_timestamp(first), stream, bytes(joined))
@@ -73,15 +73,15 @@ def encode_cri_records(stream: int, data: bytes, at: datetime) -> bytes:
     """Encode a stream's output at time `at` (UTC) as conmon would."""
     name = next(name for name, number in _STREAM_NUMBERS.items() if number == stream)
     head = f"{at:%Y-%m-%dT%H:%M:%S.%f}000+00:00 ".encode() + name
-    *whole, rest = data.split(b"\n")
+    *lines, rest = data.split(b"\n")
     return b"".join(
-        [*(head + b" F " + line + b"\n" for line in whole), *([head + b" P " + rest + b"\n"] if rest else [])]
+        [*(head + b" F " + line + b"\n" for line in lines), *([head + b" P " + rest + b"\n"] if rest else [])]
     )
 
 
 def find_tail_offset(fd: int, lines: int) -> tuple[int, int]:
     """Return the offset of the last `lines` lines and the number of lines the file is short of. Reads backward from the end."""
-    position, rest, found = os.fstat(fd).st_size, b"", 0
+    position, rest, count = os.fstat(fd).st_size, b"", 0
     while position > 0:
         step = min(_TAIL_BLOCK_SIZE, position)
         position -= step
@@ -89,13 +89,13 @@ def find_tail_offset(fd: int, lines: int) -> tuple[int, int]:
         cut = block.find(b"\n") + 1 if position else 0  # the first record starts in the previous block
         end = position + len(block)
         for record in reversed(block[cut:].splitlines(keepends=True)):
-            whole = _is_final_record(record)
-            if whole and found >= lines:
+            final = _is_final_record(record)
+            if final and count >= lines:
                 return end, 0
-            found += 1 if whole or not found else 0
+            count += 1 if final or not count else 0
             end -= len(record)
         rest = block[:cut]
-    return 0, max(0, lines - found)
+    return 0, max(0, lines - count)
 
 
 def _is_final_record(record: bytes) -> bool:
@@ -103,22 +103,22 @@ def _is_final_record(record: bytes) -> bool:
     return len(fields) == 4 and fields[2][:1] == b"F"
 
 
-def has_record_before(fd: int, moment: int) -> bool:
-    """Return whether the first record is older than `moment` (nanoseconds since the epoch). False for an empty file."""
+def has_record_before(fd: int, nanos: int) -> bool:
+    """Return whether the first record is older than `nanos` (nanoseconds since the epoch). False for an empty file."""
     first = _next_timestamp(fd, 0)
-    return first is not None and first < moment
+    return first is not None and first < nanos
 
 
-def find_since_offset(fd: int, moment: int) -> int:
-    """Bisect the time-ordered file for a record boundary shortly before the first record at or after `moment`.
+def find_since_offset(fd: int, since: int) -> int:
+    """Bisect the time-ordered file for a record boundary shortly before the first record at or after `since`.
 
     The margin covers lines that started long before their final part.
     """
     low, high = 0, os.fstat(fd).st_size
     while high - low > _BISECT_THRESHOLD:
         middle = (low + high) // 2
-        found = _next_timestamp(fd, middle)
-        if found is not None and found < moment:
+        timestamp = _next_timestamp(fd, middle)
+        if timestamp is not None and timestamp < since:
             low = middle
         else:
             high = middle
@@ -129,8 +129,8 @@ def find_since_offset(fd: int, moment: int) -> int:
 def _next_timestamp(fd: int, position: int) -> int | None:
     """Return the timestamp of the first whole record after `position`, or None if the sampled bytes contain none."""
     block = os.pread(fd, _SAMPLE_SIZE, position)
-    begin = _next_record_offset(block) if position else 0
-    for record in block[begin:].splitlines():
+    start = _next_record_offset(block) if position else 0
+    for record in block[start:].splitlines():
         time, _, rest = record.partition(b" ")
         if rest.startswith((b"stdout ", b"stderr ")) and (nanos := CriParser().parse_timestamp(time)):
             return nanos

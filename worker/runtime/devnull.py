@@ -26,11 +26,11 @@ _log = structlog.get_logger()
 @contextmanager
 def open_private_null(*, pipe: bool = False) -> Iterator[int]:
     """Yield a descriptor for a new null device or, with `pipe`, for a pipe at EOF."""
-    file = _open_eof_pipe() if pipe else _open_null_device()
+    fd = _open_eof_pipe() if pipe else _open_null_device()
     try:
-        yield file
+        yield fd
     finally:
-        os.close(file)
+        os.close(fd)
 
 
 def _open_eof_pipe() -> int:
@@ -40,15 +40,15 @@ def _open_eof_pipe() -> int:
 
 
 def _open_null_device() -> int:
-    folder = _tmpfs_root()
-    os.mknod("null", stat.S_IFCHR, _NULL_DEVICE_NUMBER, dir_fd=folder)
+    dir_fd = _tmpfs_root()
+    os.mknod("null", stat.S_IFCHR, _NULL_DEVICE_NUMBER, dir_fd=dir_fd)
     try:
-        file = os.open("null", os.O_RDWR | os.O_CLOEXEC, dir_fd=folder)
+        fd = os.open("null", os.O_RDWR | os.O_CLOEXEC, dir_fd=dir_fd)
     finally:
-        os.unlink("null", dir_fd=folder)
-    os.fchmod(file, 0o666)
-    selinux.copy_label(HOST_DEVNULL, file)
-    return file
+        os.unlink("null", dir_fd=dir_fd)
+    os.fchmod(fd, 0o666)
+    selinux.copy_label(HOST_DEVNULL, fd)
+    return fd
 
 
 @cache
@@ -58,10 +58,10 @@ def _tmpfs_root() -> int:
 
 def restore_devnull_owner(device: Path = HOST_DEVNULL) -> None:
     """Give the host's /dev/null back to root. Earlier releases let container users take ownership of it."""
-    found = device.stat()
-    if found.st_rdev == _NULL_DEVICE_NUMBER and (found.st_uid, found.st_gid) != (0, 0):
+    info = device.stat()
+    if info.st_rdev == _NULL_DEVICE_NUMBER and (info.st_uid, info.st_gid) != (0, 0):
         os.chown(device, 0, 0)
         device.chmod(0o666)
         _log.warning(
-            "the null device was a container's user's: it is root's again", device=str(device), user=found.st_uid
+            "the null device was a container's user's: it is root's again", device=str(device), user=info.st_uid
         )

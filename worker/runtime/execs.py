@@ -72,10 +72,10 @@ async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLa
     argv += ["--exec", "--exec-attach", "--exec-process-spec", str(process)]
     argv += ["--runtime-arg", f"--log={layout.runtime_log}", "--runtime-arg", "--log-format=json"]
     with SyncPipe() as sync, SyncPipe() as attach:
-        go, write_go = os.pipe()
+        start_read, start_write = os.pipe()
         try:
-            os.write(write_go, b"\0")  # let conmon fork
-            pipes = {"_OCI_SYNCPIPE": sync.child_fd, "_OCI_ATTACHPIPE": attach.child_fd, "_OCI_STARTPIPE": go}
+            os.write(start_write, b"\0")  # let conmon fork
+            pipes = {"_OCI_SYNCPIPE": sync.child_fd, "_OCI_ATTACHPIPE": attach.child_fd, "_OCI_STARTPIPE": start_read}
             await monitors.spawn(argv, pipes, layout.folder)
             sync.close_child_fd()
             attach.close_child_fd()
@@ -83,10 +83,10 @@ async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLa
             streams = await AttachSocket.open(layout.attach_socket)
             if spec.owner is not None and (monitor := layout.monitor_pid()):
                 chown_pipes(monitor, spec.owner)
-            os.write(write_go, b"\0")  # let the process start
+            os.write(start_write, b"\0")  # let the process start
         finally:
-            os.close(go)
-            os.close(write_go)
+            os.close(start_read)
+            os.close(start_write)
         try:
             return ExecProcess(parse_reported_pid(await sync.read_message(), EXEC_ERROR_PREFIX), streams, layout)
         except BaseException as error:

@@ -37,8 +37,8 @@ async def hide_v2_controllers() -> AsyncIterator[list[str]]:
     """Yield a command prefix that hides the v2 controllers. The command must have started before the block exits."""
     namespace = _threads.submit(_create_namespace)
     try:
-        file = await asyncio.shield(asyncio.wrap_future(namespace))
-        yield [_nsenter_path(), f"--mount=/proc/{os.getpid()}/fd/{file}"]
+        fd = await asyncio.shield(asyncio.wrap_future(namespace))
+        yield [_nsenter_path(), f"--mount=/proc/{os.getpid()}/fd/{fd}"]
     finally:
         namespace.add_done_callback(_close_namespace)  # a canceled caller does not wait for the thread
 

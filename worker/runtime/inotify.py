@@ -42,34 +42,34 @@ class Inotify:
             os.close(self._fd)
             self._fd = -1
 
-    def watch(self, folder: Path, callback: Callback, *, writes: bool = True) -> Callback:
-        """Call `callback` when a file appears in `folder` or, with `writes`, is modified.
+    def watch(self, path: Path, callback: Callback, *, writes: bool = True) -> Callback:
+        """Call `callback` when a file appears in `path` or, with `writes`, is modified.
 
         Return a function that cancels the watch.
 
-        If `folder` is a file, writes to that file are watched. Raises OSError.
+        If `path` is a file, writes to that file are watched. Raises OSError.
         """
         mask = inotify.MOVED_TO | inotify.CREATE | (inotify.MODIFY if writes else 0)
         # All watches of a path share one descriptor. Without MASK_ADD, this mask would replace the others.
-        number = inotify.add_watch(self._fd, folder, mask | inotify.MASK_ADD)
+        wd = inotify.add_watch(self._fd, path, mask | inotify.MASK_ADD)
         watch = (mask, callback)
-        self._callbacks.setdefault(number, []).append(watch)
-        return lambda: self._remove_watch(number, watch)
+        self._callbacks.setdefault(wd, []).append(watch)
+        return lambda: self._remove_watch(wd, watch)
 
-    def _remove_watch(self, number: int, watch: _Watch) -> None:
-        watches = self._callbacks.get(number, [])
+    def _remove_watch(self, wd: int, watch: _Watch) -> None:
+        watches = self._callbacks.get(wd, [])
         if watch in watches:
             watches.remove(watch)
-        if not watches and self._callbacks.pop(number, None) is not None:
-            inotify.remove_watch(self._fd, number)
+        if not watches and self._callbacks.pop(wd, None) is not None:
+            inotify.remove_watch(self._fd, wd)
 
     def _dispatch(self) -> None:
         changed: dict[int, int] = {}
-        for number, mask in inotify.read_events(self._fd):
+        for wd, mask in inotify.read_events(self._fd):
             if not mask & inotify.IGNORED:
-                changed[number] = changed.get(number, 0) | mask
-        lost = inotify.OVERFLOW_WATCH in changed
-        for number in tuple(self._callbacks) if lost else tuple(changed):
-            for mask, callback in tuple(self._callbacks.get(number, ())):
-                if lost or mask & changed[number]:
+                changed[wd] = changed.get(wd, 0) | mask
+        overflowed = inotify.OVERFLOW_WATCH in changed
+        for wd in tuple(self._callbacks) if overflowed else tuple(changed):
+            for mask, callback in tuple(self._callbacks.get(wd, ())):
+                if overflowed or mask & changed[wd]:
                     callback()

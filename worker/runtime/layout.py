@@ -119,9 +119,9 @@ class BundleLayout:
             path.unlink(missing_ok=True)
 
     def save_launch(self, launch: LaunchSpec) -> None:
-        draft = self.launch_temp_file
-        write_in_place(draft, msgspec.json.encode(launch, enc_hook=str), 0o600)
-        draft.rename(self.launch_file)
+        temp = self.launch_temp_file
+        write_in_place(temp, msgspec.json.encode(launch, enc_hook=str), 0o600)
+        temp.rename(self.launch_file)
 
     def load_launch(self) -> LaunchSpec:
         return msgspec.json.decode(
@@ -158,8 +158,8 @@ class BundleLayout:
         code = _read_int(self.exit_file)
         if code is None:
             return None
-        at = datetime.fromtimestamp(self.exit_file.stat().st_mtime, UTC)
-        return ExitStatus(code, at, self.oom_file.exists())
+        finished_at = datetime.fromtimestamp(self.exit_file.stat().st_mtime, UTC)
+        return ExitStatus(code, finished_at, self.oom_file.exists())
 
     def record_exit(self, code: int) -> None:
         """Write the exit file on behalf of the monitor."""

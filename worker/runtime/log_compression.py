@@ -36,9 +36,9 @@ def first_timestamp(fd: int) -> bytes:
         return plain.read(_TIMESTAMP_LENGTH)
 
 
-def decompress_to_tempfile(fd: int, folder: Path) -> int:
-    """Decompress `fd` into an unlinked file in `folder` and return that file's descriptor. Closes `fd`. Blocking."""
-    with os.fdopen(fd, "rb") as file, gzip.open(file) as plain, tempfile.TemporaryFile(dir=folder) as target:
+def decompress_to_tempfile(fd: int, directory: Path) -> int:
+    """Decompress `fd` into an unlinked file in `directory` and return that file's descriptor. Closes `fd`. Blocking."""
+    with os.fdopen(fd, "rb") as file, gzip.open(file) as plain, tempfile.TemporaryFile(dir=directory) as target:
         shutil.copyfileobj(plain, target, _CHUNK_SIZE)
         target.flush()
         os.lseek(target.fileno(), 0, os.SEEK_SET)
@@ -56,16 +56,16 @@ class LogCompressor:
 
     def compress_next(self) -> None:
         """Start compressing the oldest plain file, unless a compression is in progress."""
-        waiting = () if self._busy or self._stopped.is_set() else reversed(self._list_rotated())
-        for path in waiting:
+        candidates = () if self._busy or self._stopped.is_set() else reversed(self._list_rotated())
+        for path in candidates:
             with suppress(FileNotFoundError):
                 fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
                 if is_compressed(fd) or not os.fstat(fd).st_size:
                     os.close(fd)
                     continue
                 self._busy = True
-                work = asyncio.get_running_loop().run_in_executor(None, self._compress, fd)
-                work.add_done_callback(self._on_compressed)
+                future = asyncio.get_running_loop().run_in_executor(None, self._compress, fd)
+                future.add_done_callback(self._on_compressed)
                 return
 
     def stop(self) -> None:
@@ -80,11 +80,11 @@ class LogCompressor:
                 target.write(chunk)
             return os.fstat(source.fileno()).st_ino
 
-    def _on_compressed(self, work: asyncio.Future[int]) -> None:
+    def _on_compressed(self, future: asyncio.Future[int]) -> None:
         """Replace the plain file with the compressed one. It is found by inode, because rotation may have renamed it."""
         self._busy = False
         try:
-            inode = work.result()
+            inode = future.result()
             for path in self._list_rotated():
                 with suppress(FileNotFoundError):
                     if path.stat().st_ino == inode:

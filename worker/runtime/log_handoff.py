@@ -21,7 +21,7 @@ LEASE_BREAK_SIGNAL = signal.SIGURG  # a monitor is blocked; ignored by default, 
 
 
 class LogHandoff:
-    """Hands the next file of one log to its monitor. `keep` must hard-link the full log under its rotated name."""
+    """Hands the next file of one log to its monitor. `preserve` must hard-link the full log under its rotated name."""
 
     def __init__(self, log: Path, keep: Callable[[], None]) -> None:
         self._log = log
@@ -40,24 +40,24 @@ class LogHandoff:
         Return False if the file system lacks leases or free space. The monitor must then write to the log directly.
         """
         self.monitor_log_path.unlink(missing_ok=True)
-        twin = self.monitor_log_path.with_name(f"{self.monitor_log_path.name}.tmp")
+        temp_link = self.monitor_log_path.with_name(f"{self.monitor_log_path.name}.tmp")
         try:
             _check_lease_support(self._log)
             link_atomically(self._log, self._next_path)
-            twin.unlink(missing_ok=True)
-            twin.symlink_to(self._next_path.name)
-            link_atomically(twin, self.monitor_log_path)
+            temp_link.unlink(missing_ok=True)
+            temp_link.symlink_to(self._next_path.name)
+            link_atomically(temp_link, self.monitor_log_path)
         except OSError:
             return False
         return True
 
     def acquire_lease(self) -> None:
         """Take the lease on the next file. If the monitor already writes to it, as after daemon downtime, rotate instead."""
-        file = os.open(self._next_path, os.O_RDONLY | os.O_CLOEXEC)
-        if os.fstat(file).st_size == 0 and _try_acquire_lease(file):
-            self._lease_fd = file
+        fd = os.open(self._next_path, os.O_RDONLY | os.O_CLOEXEC)
+        if os.fstat(fd).st_size == 0 and _try_acquire_lease(fd):
+            self._lease_fd = fd
         else:
-            os.close(file)
+            os.close(fd)
             self.rotate()
 
     def is_monitor_blocked(self) -> bool:
@@ -66,20 +66,20 @@ class LogHandoff:
 
     def rotate(self) -> None:
         """Make the next file the current log, and create and lease a new next file."""
-        draft = self._log.with_name(f"{self._log.name}.new")
-        draft.unlink(missing_ok=True)
-        file = os.open(draft, os.O_RDONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o640)
+        temp = self._log.with_name(f"{self._log.name}.new")
+        temp.unlink(missing_ok=True)
+        fd = os.open(temp, os.O_RDONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o640)
         try:
-            _try_acquire_lease(file)
+            _try_acquire_lease(fd)
             if get_inode(self._next_path) != get_inode(self._log):
                 self._preserve_full_log()
                 link_atomically(self._next_path, self._log)
-            draft.rename(self._next_path)
+            temp.rename(self._next_path)
         except OSError:
-            os.close(file)
+            os.close(fd)
             raise
         self.release_lease()
-        self._lease_fd = file
+        self._lease_fd = fd
 
     def release_lease(self) -> None:
         """Release the lease, which unblocks the monitor. Idempotent."""
@@ -91,18 +91,18 @@ class LogHandoff:
 
 def _check_lease_support(path: Path) -> None:
     """Raise OSError if a lease cannot be taken on `path`."""
-    file = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o640)
+    fd = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o640)
     try:
-        fcntl(file, F_SETLEASE, F_RDLCK)
+        fcntl(fd, F_SETLEASE, F_RDLCK)
     finally:
-        os.close(file)
+        os.close(fd)
 
 
-def _try_acquire_lease(file: int) -> bool:
+def _try_acquire_lease(fd: int) -> bool:
     """Take a read lease. Return False if the file is open for writing."""
-    fcntl(file, F_SETSIG, LEASE_BREAK_SIGNAL)
+    fcntl(fd, F_SETSIG, LEASE_BREAK_SIGNAL)
     try:
-        fcntl(file, F_SETLEASE, F_RDLCK)
+        fcntl(fd, F_SETLEASE, F_RDLCK)
     except BlockingIOError:
         return False
     return True
@@ -110,11 +110,11 @@ def _try_acquire_lease(file: int) -> bool:
 
 def link_atomically(file: Path, name: Path) -> None:
     """Hard-link `file` as `name`, atomically replacing any existing file."""
-    draft = name.with_name(f"{name.name}.link")
-    draft.unlink(missing_ok=True)
-    os.link(file, draft, follow_symlinks=False)
-    draft.rename(name)
-    draft.unlink(missing_ok=True)  # rename does nothing if both are the same file
+    temp = name.with_name(f"{name.name}.link")
+    temp.unlink(missing_ok=True)
+    os.link(file, temp, follow_symlinks=False)
+    temp.rename(name)
+    temp.unlink(missing_ok=True)  # rename does nothing if both are the same file
 
 
 def get_inode(path: Path) -> int | None:

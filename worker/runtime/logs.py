@@ -214,12 +214,12 @@ class _OpenLogFiles:
             if not missing:
                 break
 
-    def _seek_to_time(self, moment: int) -> None:
+    def _seek_to_time(self, since: int) -> None:
         for index in range(len(self._files) - 1, -1, -1):
             fd = self._files[index][1]
             self._current = index
-            if index == 0 or has_record_before(fd, moment):
-                os.lseek(fd, find_since_offset(fd, moment), os.SEEK_SET)
+            if index == 0 or has_record_before(fd, since):
+                os.lseek(fd, find_since_offset(fd, since), os.SEEK_SET)
                 return
 
     def read(self, most: int) -> bytes:
@@ -236,7 +236,7 @@ class _OpenLogFiles:
         """Open new files, and close those that have been read and rotated out."""
         if self._files and self._files[-1][0] == inode_of(self._path):
             return
-        known = {inode for inode, _ in self._files}
+        opened = {inode for inode, _ in self._files}
         listed = set()
         new = []
         for path in log_paths_newest_first(self._path):
@@ -245,7 +245,7 @@ class _OpenLogFiles:
             except FileNotFoundError:
                 continue
             inode = os.fstat(fd).st_ino
-            if inode in known or inode in listed or self._is_compressed_duplicate(fd):
+            if inode in opened or inode in listed or self._is_compressed_duplicate(fd):
                 os.close(fd)
             else:
                 new.append((inode, decompress_to_tempfile(fd, path.parent) if is_compressed(fd) else fd))
@@ -263,12 +263,12 @@ class _OpenLogFiles:
             self._current -= 1
 
 
-def _read_or_rewind(fd: int, most: int) -> bytes:
+def _read_or_rewind(fd: int, size: int) -> bytes:
     """Read the next bytes. Restart from the beginning if the file was truncated, as by logrotate's copytruncate."""
-    data = os.read(fd, most)
+    data = os.read(fd, size)
     if not data and os.lseek(fd, 0, os.SEEK_CUR) > os.fstat(fd).st_size:
         os.lseek(fd, 0, os.SEEK_SET)
-        data = os.read(fd, most)
+        data = os.read(fd, size)
     return data
 
 
@@ -278,5 +278,5 @@ def _filter_by_time(lines: list[LogLine], since: int | None, until: int | None) 
     return [x for x in lines if (since is None or x.nanos >= since) and (until is None or x.nanos <= until)]
 
 
-def _to_nanos(moment: datetime | None) -> int | None:
-    return None if moment is None else int(moment.timestamp() * 1_000_000) * 1000
+def _to_nanos(timestamp: datetime | None) -> int | None:
+    return None if timestamp is None else int(timestamp.timestamp() * 1_000_000) * 1000

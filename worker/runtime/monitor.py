@@ -37,12 +37,12 @@ class ConmonLauncher:
 
     async def start_up(self) -> None:
         """Locate conmon. Raises Unavailable if it cannot be run."""
-        found = shutil.which(self._configured_binary)
-        if found is None:
+        path = shutil.which(self._configured_binary)
+        if path is None:
             raise Unavailable(f"no {self._configured_binary!r} on this machine: install conmon or set --conmon")
-        if "conmon" not in await program_version(found):
-            raise Unavailable(f"{found} is no conmon: it does not answer --version; choose another by --conmon")
-        self._binary = found
+        if "conmon" not in await program_version(path):
+            raise Unavailable(f"{path} is no conmon: it does not answer --version; choose another by --conmon")
+        self._binary = path
 
     def build_argv(
         self,
@@ -90,19 +90,19 @@ class ConmonLauncher:
             return parse_reported_pid(await sync.read_message())
 
     async def spawn(
-        self, argv: Sequence[str], pipes: dict[str, int], folder: Path, *, machines_dev: bool = False
+        self, argv: Sequence[str], pipes: dict[str, int], directory: Path, *, machines_dev: bool = False
     ) -> None:
         """Start conmon and return once it has detached.
 
-        `pipes` maps environment variable names to the descriptors it inherits. It runs in `folder`, because it writes files such
+        `pipes` maps environment variable names to the descriptors it inherits. It runs in `directory`, because it writes files such
         as `oom` to its working directory.
         """
         with ExitStack() as stack:
-            files = dict(pipes)
-            if any(word.startswith(_REDIRECT_STDIN) for word in argv):
-                files["NOTHING"] = stack.enter_context(open_private_null(pipe=machines_dev))
-            environment = {"PATH": os.environ.get("PATH", os.defpath)} | {name: str(fd) for name, fd in files.items()}
-            result = await run_process(argv, env=environment, pass_fds=tuple(files.values()), cwd=folder)
+            fds = dict(pipes)
+            if any(arg.startswith(_REDIRECT_STDIN) for arg in argv):
+                fds["NOTHING"] = stack.enter_context(open_private_null(pipe=machines_dev))
+            environment = {"PATH": os.environ.get("PATH", os.defpath)} | {name: str(fd) for name, fd in fds.items()}
+            result = await run_process(argv, env=environment, pass_fds=tuple(fds.values()), cwd=directory)
         if result.code:
             raise ShoalError(f"conmon failed ({result.code}): {result.stderr.decode(errors='replace').strip()}")
 
@@ -159,9 +159,9 @@ class SyncPipe:
         os.close(self._read_fd)
 
 
-def parse_reported_pid(line: dict[str, Any], failure: str = CREATE_ERROR_PREFIX) -> int:
+def parse_reported_pid(message: dict[str, Any], prefix: str = CREATE_ERROR_PREFIX) -> int:
     """Return the pid in a conmon message. Raises the translated error if the message reports a failure."""
-    pid = int(line.get("data", line.get("pid", -1)))
+    pid = int(message.get("data", message.get("pid", -1)))
     if pid <= 0:
-        raise translate_start_error(str(line.get("message", "")), failure)
+        raise translate_start_error(str(message.get("message", "")), prefix)
     return pid

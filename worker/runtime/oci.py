@@ -28,9 +28,9 @@ _KNOWN_RUNTIMES = (
 
 def available_runtimes(settings: Settings) -> dict[str, str]:
     """Return the paths of the available runtimes by name, with the daemon's default first."""
-    found = {Path(settings.runtime).name: shutil.which(settings.runtime) or settings.runtime}
-    others = {name: path for name in _KNOWN_RUNTIMES if name not in found and (path := shutil.which(name))}
-    return found | others
+    default = {Path(settings.runtime).name: shutil.which(settings.runtime) or settings.runtime}
+    others = {name: path for name in _KNOWN_RUNTIMES if name not in default and (path := shutil.which(name))}
+    return default | others
 
 
 def has_runtime(settings: Settings, name: str) -> bool:
@@ -54,20 +54,20 @@ class OciRuntime:
 
     async def start_up(self) -> None:
         """Locate and identify the binary. Raises Unavailable if it cannot be run."""
-        found = shutil.which(self._configured_program)
-        if found is None:
+        path = shutil.which(self._configured_program)
+        if path is None:
             raise Unavailable(
                 f"no OCI runtime {self._configured_program!r} on this machine: install it or set --runtime"
             )
         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._program = Path(found)
+        self._program = Path(path)
         self._sealed_binary = try_seal_binary(self._program, self._state_dir / "sealed")
         self.version = await program_version(str(self.binary))
         if not self.version and self._sealed_binary:  # host policy forbids executing from memory
             self.close()
-            self.version = await program_version(found)
+            self.version = await program_version(path)
         if not self.version:
-            raise Unavailable(f"{found} is no OCI runtime: it does not answer --version; choose another by --runtime")
+            raise Unavailable(f"{path} is no OCI runtime: it does not answer --version; choose another by --runtime")
         self.is_crun = self.version.startswith("crun")
         self._needs_hybrid_workaround = self.is_crun and hybrid_cgroups.is_workaround_needed()
 
@@ -93,8 +93,8 @@ class OciRuntime:
         The command must have started before the block exits.
         """
         if self._needs_hybrid_workaround:
-            async with hybrid_cgroups.hide_v2_controllers() as before:
-                yield [*before, str(self.binary)]
+            async with hybrid_cgroups.hide_v2_controllers() as prefix:
+                yield [*prefix, str(self.binary)]
         else:
             yield [str(self.binary)]
 
@@ -132,8 +132,8 @@ class OciRuntime:
         """
         fifo = self.root / id / "exec.fifo"
         try:
-            with open(os.open(fifo, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC), "wb", buffering=0) as waiting:
-                waiting.write(b"\0")
+            with open(os.open(fifo, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC), "wb", buffering=0) as pipe:
+                pipe.write(b"\0")
         except OSError:
             return False
         fifo.unlink(missing_ok=True)

@@ -98,10 +98,10 @@ class _RotatingLog:
         if self._handoff.is_monitor_blocked():
             self._run_or_retry(self._handoff.rotate)
 
-    def _run_or_retry(self, turn: Callable[[], None]) -> None:
+    def _run_or_retry(self, step: Callable[[], None]) -> None:
         """Run a rotation step. On failure, unblock the monitor and retry later, so that a full disk does not stall the container."""
         try:
-            turn()
+            step()
         except OSError as error:
             log.warning("a full log is not kept", file=str(self._path), error=str(error))
             self._handoff.release_lease()
@@ -133,14 +133,14 @@ class _RotatingLog:
             self._compressor.stop()
 
 
-def rotate_by_hard_link(log: Path, files: int) -> None:
+def rotate_by_hard_link(log: Path, max_files: int) -> None:
     """If `log` is no longer the same file as log.0, rotate the numbered files and link `log` as log.0. Idempotent."""
-    second = rotated_path(log, 0)
-    if get_inode(log) in (None, get_inode(second)):
+    link = rotated_path(log, 0)
+    if get_inode(log) in (None, get_inode(link)):
         return
-    _shift_files([rotated_path(log, number) for number in range(files)])
+    _shift_files([rotated_path(log, number) for number in range(max_files)])
     with suppress(FileNotFoundError):
-        os.link(log, second)
+        os.link(log, link)
 
 
 def _shift_files(names: Sequence[Path]) -> None:

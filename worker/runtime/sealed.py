@@ -30,11 +30,11 @@ class SealedBinary:
 
     def refresh(self) -> None:
         """Repair the `path` symlink, and copy the program again if an upgrade has replaced it. Raises OSError."""
-        if (mark := _fingerprint(self._program)) != self._source_fingerprint:
-            file = _copy_to_memfd(self._program)
-            os.dup2(file, self._memfd, inheritable=False)  # atomic, so the symlink stays valid
-            os.close(file)
-            self._source_fingerprint = mark
+        if (fingerprint := _fingerprint(self._program)) != self._source_fingerprint:
+            fd = _copy_to_memfd(self._program)
+            os.dup2(fd, self._memfd, inheritable=False)  # atomic, so the symlink stays valid
+            os.close(fd)
+            self._source_fingerprint = fingerprint
         self._update_symlink()
 
     def close(self) -> None:
@@ -48,32 +48,32 @@ class SealedBinary:
             new.replace(self.path)
 
 
-def try_seal_binary(program: Path, folder: Path) -> SealedBinary | None:
+def try_seal_binary(program: Path, directory: Path) -> SealedBinary | None:
     """Return a sealed copy of crun, or None for other programs and under SELinux, which identifies programs by file label."""
     if program.name != "crun" or selinux.is_supported():
         return None
     try:
-        return SealedBinary(program, folder)
+        return SealedBinary(program, directory)
     except OSError:
         return None
 
 
 def _fingerprint(program: Path) -> tuple[int, int, int]:
-    found = program.stat()
-    return found.st_dev, found.st_ino, found.st_mtime_ns
+    info = program.stat()
+    return info.st_dev, info.st_ino, info.st_mtime_ns
 
 
 def _copy_to_memfd(program: Path) -> int:
     flags = os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING
     try:
-        file = os.memfd_create(program.name, flags | _MFD_EXEC)
+        fd = os.memfd_create(program.name, flags | _MFD_EXEC)
     except OSError:
-        file = os.memfd_create(program.name, flags)
+        fd = os.memfd_create(program.name, flags)
     try:
-        with open(file, "wb", closefd=False) as copy:
+        with open(fd, "wb", closefd=False) as copy:
             copy.write(program.read_bytes())
-        fcntl(file, F_ADD_SEALS, _SEALS)
+        fcntl(fd, F_ADD_SEALS, _SEALS)
     except BaseException:
-        os.close(file)
+        os.close(fd)
         raise
-    return file
+    return fd

@@ -56,29 +56,29 @@ def parse_profile(text: str) -> dict[str, Any]:
 
 def resolve_profile(
     capabilities: Collection[str],
-    wanted: Mapping[str, Any] | Literal["unconfined"] | None,
+    profile: Mapping[str, Any] | Literal["unconfined"] | None,
     *,
     machine: str = "",
     kernel: str = "",
 ) -> dict[str, Any] | None:
     """Return OCI's linux.seccomp for a container with these capabilities, or None if it is unconfined.
 
-    `wanted` is a parsed profile, "unconfined", or None for the default profile. `machine` and `kernel` (uname -m, uname -r)
+    `profile` is a parsed profile, "unconfined", or None for the default profile. `machine` and `kernel` (uname -m, uname -r)
     default to the host's. Raises InvalidArgument.
     """
-    if wanted == "unconfined":
+    if profile == "unconfined":
         return None
-    source = default_profile() if wanted is None else wanted
+    source = default_profile() if profile is None else profile
     arch, seccomp_arch = _arch_names(machine or platform.machine())
-    context = _RuleMatcher(frozenset(capabilities), arch, _parse_kernel_version(kernel or platform.release()))
-    rules = [_to_oci_rule(rule) for rule in source.get("syscalls") or () if context.matches(rule)]
+    matcher = _RuleMatcher(frozenset(capabilities), arch, _parse_kernel_version(kernel or platform.release()))
+    rules = [_to_oci_rule(rule) for rule in source.get("syscalls") or () if matcher.matches(rule)]
     result = {
         "defaultAction": source["defaultAction"],
         "architectures": source.get("architectures") or _expand_architectures(source, seccomp_arch),
         "syscalls": rules,
     }
-    kept = {field: source[field] for field in ("defaultErrnoRet", "flags") if source.get(field) is not None}
-    return result | kept
+    extra = {field: source[field] for field in ("defaultErrnoRet", "flags") if source.get(field) is not None}
+    return result | extra
 
 
 class _RuleMatcher:
@@ -112,11 +112,11 @@ def _to_oci_rule(rule: Mapping[str, Any]) -> dict[str, Any]:
     return result | {field: rule[field] for field in ("args", "errnoRet") if rule.get(field) not in (None, [])}
 
 
-def _expand_architectures(source: Mapping[str, Any], own: str) -> list[str]:
+def _expand_architectures(source: Mapping[str, Any], native: str) -> list[str]:
     for entry in source.get("archMap") or ():
-        if entry.get("architecture") == own:
-            return [own, *(entry.get("subArchitectures") or ())]
-    return [own]
+        if entry.get("architecture") == native:
+            return [native, *(entry.get("subArchitectures") or ())]
+    return [native]
 
 
 def _arch_names(name: str) -> tuple[str, str]:

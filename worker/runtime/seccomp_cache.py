@@ -48,8 +48,8 @@ class SeccompCache:
         """Remove the dummy containers left by a daemon that was killed while compiling."""
         for state in self._runtime.root.glob(f"{_DUMMY_PREFIX}*"):
             await self._runtime.delete(state.name)
-        for folder in self._state_dir.glob(f"{_DUMMY_PREFIX}*"):
-            shutil.rmtree(folder)
+        for directory in self._state_dir.glob(f"{_DUMMY_PREFIX}*"):
+            shutil.rmtree(directory)
 
     async def resolve(self, profile: dict[str, Any], runtime: str = "") -> SeccompConfig:
         """Return the fastest safe form of an OCI seccomp `profile` for `runtime` ("" for the daemon's default)."""
@@ -90,14 +90,14 @@ class SeccompCache:
     async def _compile(self, profile: dict[str, Any]) -> bytes:
         """Create a dummy container and return the filter that crun wrote for it, or b"" if there is none."""
         id = f"{_DUMMY_PREFIX}{hex_id()[:16]}"
-        with TemporaryDirectory(dir=self._state_dir, prefix=_DUMMY_PREFIX) as folder:
-            bundle = Path(folder)
+        with TemporaryDirectory(dir=self._state_dir, prefix=_DUMMY_PREFIX) as directory:
+            bundle = Path(directory)
             for name in ("proc", "dev"):
                 (bundle / "rootfs" / name).mkdir(parents=True)
             (bundle / "rootfs" / "none").touch(mode=0o755)
             (bundle / "config.json").write_text(json.dumps(_dummy_config(profile)))
             try:
-                await self._runtime.create(id, folder)
+                await self._runtime.create(id, directory)
                 return (self._runtime.root / id / "seccomp.bpf").read_bytes()
             except FileNotFoundError:
                 return b""

@@ -49,10 +49,10 @@ def is_supported() -> bool:
     return _ENFORCE_FILE.exists()
 
 
-def choose_labels(wishes: Mapping[str, str], taken: Collection[str]) -> SelinuxLabels:
+def choose_labels(options: Mapping[str, str], taken: Collection[str]) -> SelinuxLabels:
     """Choose labels for a new container.
 
-    The keys of `wishes` are LABEL_FIELDS or "disable". `taken` holds the levels of other containers. Raises ShoalError if the
+    The keys of `options` are LABEL_FIELDS or "disable". `taken` holds the levels of other containers. Raises ShoalError if the
     policy has no container types.
     """
     contexts = _container_contexts()
@@ -60,24 +60,24 @@ def choose_labels(wishes: Mapping[str, str], taken: Collection[str]) -> SelinuxL
         raise ShoalError(
             f"the SELinux policy below {_POLICY_DIR} has no types for containers: install container-selinux, or leave --selinux-enabled out"
         )
-    level = wishes.get("level") or _unused_level(taken)
+    level = options.get("level") or _unused_level(taken)
     files = _override_context(
-        contexts["file"], {"user": wishes.get("user", ""), "type": wishes.get("filetype", "")}, level
+        contexts["file"], {"user": options.get("user", ""), "type": options.get("filetype", "")}, level
     )
-    if "disable" in wishes:
+    if "disable" in options:
         return SelinuxLabels("", files)
-    return SelinuxLabels(_override_context(contexts["process"], wishes, level), files)
+    return SelinuxLabels(_override_context(contexts["process"], options, level), files)
 
 
 def level_of(label: str) -> str:
     return ":".join(label.split(":")[3:])
 
 
-def _override_context(context: str, wishes: Mapping[str, str], level: str) -> str:
+def _override_context(context: str, overrides: Mapping[str, str], level: str) -> str:
     """Return `context` with the requested fields and level. Under a policy without levels, a context has only three fields."""
     parts = context.split(":")
-    named = [wishes.get(word) or part for word, part in zip(LABEL_FIELDS[:3], parts, strict=False)]
-    return ":".join([*named, level] if len(parts) > 3 else named)
+    fields = [overrides.get(key) or part for key, part in zip(LABEL_FIELDS[:3], parts, strict=False)]
+    return ":".join([*fields, level] if len(parts) > 3 else fields)
 
 
 def _unused_level(taken: Collection[str]) -> str:
@@ -119,10 +119,10 @@ def label_layer_image(image: Path) -> None:
         _set_label(str(image), os.fsencode(label) + b"\0")
 
 
-def copy_label(model: Path, file: int) -> None:
-    """Give an open file the label of `model`."""
-    if is_supported() and (label := _get_label(str(model))):
-        os.setxattr(file, _XATTR_NAME, label)
+def copy_label(source: Path, fd: int) -> None:
+    """Give an open file the label of `source`."""
+    if is_supported() and (label := _get_label(str(source))):
+        os.setxattr(fd, _XATTR_NAME, label)
 
 
 def relabel(path: str, label: str, *, shared: bool) -> None:
@@ -136,9 +136,9 @@ def relabel(path: str, label: str, *, shared: bool) -> None:
         )
     value = os.fsencode(_override_context(label, {}, _SHARED_LEVEL) if shared else label) + b"\0"
     _set_label(path, value)
-    for folder, folders, files in os.walk(path):
-        for name in (*folders, *files):
-            _set_label(os.path.join(folder, name), value)
+    for parent, dirs, files in os.walk(path):
+        for name in (*dirs, *files):
+            _set_label(os.path.join(parent, name), value)
 
 
 def _set_label(path: str, value: bytes) -> None:

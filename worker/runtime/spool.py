@@ -11,8 +11,8 @@ from collections import deque
 from pathlib import Path
 from typing import IO
 
-MAX_MEMORY_BYTES = 4 << 20  # bytes
-MAX_BACKLOG_BYTES = 1 << 30  # bytes
+MAX_MEMORY_BYTES = 4 << 20
+MAX_BACKLOG_BYTES = 1 << 30
 
 OutputChunk = tuple[int, bytes]  # stream (1 stdout, 2 stderr), data
 
@@ -63,9 +63,9 @@ class Spool:
             else:
                 self._data_available.clear()
                 await self._data_available.wait()
-        piece = self._chunks.popleft()
-        self._memory_size -= len(piece[1])
-        return piece
+        chunk = self._chunks.popleft()
+        self._memory_size -= len(chunk[1])
+        return chunk
 
     def close(self) -> None:
         """Discard the unread data."""

@@ -36,12 +36,12 @@ def translate_start_error(message: str, prefix: str = CREATE_ERROR_PREFIX) -> Sh
     logged = _LOGRUS_ERROR.findall(message)
     text = (logged[-1].replace('\\"', '"') if logged else message).strip() or "the OCI runtime gave no reason"
     text = _RUNC_PREFIX.sub("", text)
-    if found := _NOT_FOUND.search(text):
-        name = found[1] or found[2]
+    if match := _NOT_FOUND.search(text):
+        name = match[1] or match[2]
         reason = f"stat {name}: no such file or directory" if "/" in name else "executable file not found in $PATH"
         return StartFailed(f'{prefix}: exec: "{name}": {reason}', 127)
-    if found := _NOT_EXECUTABLE.search(text):
-        return StartFailed(f'{prefix}: exec: "{found[1]}": permission denied', 126)
+    if match := _NOT_EXECUTABLE.search(text):
+        return StartFailed(f'{prefix}: exec: "{match[1]}": permission denied', 126)
     if _DENIED.search(text):
         return StartFailed(f"{prefix}: {_to_go_spelling(text)}", 126)
     if _NO_SUCH_FILE.search(text):
@@ -52,6 +52,6 @@ def translate_start_error(message: str, prefix: str = CREATE_ERROR_PREFIX) -> Sh
 def _to_go_spelling(text: str) -> str:
     """Rewrite crun's errno messages ("No such file or directory") in Go's lowercase spelling."""
     text = text.replace("open executable: Operation not permitted", "open executable: permission denied")
-    for words in ("No such file or directory", "Permission denied", "Is a directory", "Exec format error"):
-        text = text.replace(words, words.lower())
+    for phrase in ("No such file or directory", "Permission denied", "Is a directory", "Exec format error"):
+        text = text.replace(phrase, phrase.lower())
     return text

@@ -29,11 +29,11 @@ class AttachSocket:
         """Connect to the socket. Raises Conflict if no monitor is listening."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         connection.setblocking(False)
-        folder = None
+        dir_fd = None
         try:
             # Socket paths are limited to 107 bytes, so connect through the directory's descriptor.
-            folder = os.open(path.parent, os.O_PATH)
-            await asyncio.get_running_loop().sock_connect(connection, f"/proc/self/fd/{folder}/{path.name}")
+            dir_fd = os.open(path.parent, os.O_PATH)
+            await asyncio.get_running_loop().sock_connect(connection, f"/proc/self/fd/{dir_fd}/{path.name}")
         except OSError as error:
             connection.close()
             raise Conflict(f"cannot attach: the process has ended ({error.strerror})") from None
@@ -41,8 +41,8 @@ class AttachSocket:
             connection.close()
             raise
         finally:
-            if folder is not None:
-                os.close(folder)
+            if dir_fd is not None:
+                os.close(dir_fd)
         return cls(connection)
 
     async def read(self) -> tuple[int, bytes] | None:

@@ -48,12 +48,12 @@ def open_beneath(root: int, path: str, flags: int) -> int:
     return _openat2(root, path, flags, 0, _RESOLVE_BENEATH | _RESOLVE_NO_MAGICLINKS)
 
 
-def makedirs_beneath(folder: str | os.PathLike[str], path: str) -> None:
-    """Create the missing directories of `path` inside `folder`.
+def makedirs_beneath(directory: str | os.PathLike[str], path: str) -> None:
+    """Create the missing directories of `path` inside `directory`.
 
-    Stops silently at a component that is not a directory or that escapes `folder`. Raises OSError.
+    Stops silently at a component that is not a directory or that escapes `directory`. Raises OSError.
     """
-    root = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    root = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         _mkdir_components(root, [part for part in path.split("/") if part not in ("", ".")])
     finally:
@@ -63,14 +63,14 @@ def makedirs_beneath(folder: str | os.PathLike[str], path: str) -> None:
 def _mkdir_components(root: int, parts: list[str]) -> None:
     for depth, name in enumerate(parts):
         try:
-            above = open_beneath(root, "/".join(parts[:depth]) or ".", os.O_PATH | os.O_DIRECTORY)
+            parent = open_beneath(root, "/".join(parts[:depth]) or ".", os.O_PATH | os.O_DIRECTORY)
         except OSError:
             return
         try:
             with suppress(FileExistsError):
-                os.mkdir(name, 0o755, dir_fd=above)
+                os.mkdir(name, 0o755, dir_fd=parent)
         finally:
-            os.close(above)
+            os.close(parent)
 
 
 def open_without_links(root: int, path: str, flags: int) -> int:
@@ -78,20 +78,20 @@ def open_without_links(root: int, path: str, flags: int) -> int:
     return _openat2(root, path, flags, 0, _RESOLVE_BENEATH | _RESOLVE_NO_SYMLINKS)
 
 
-def lstat_without_links(folder: int, path: str) -> os.stat_result:
-    """Return the lstat of `path` under `folder`. Raises OSError (ELOOP) if any component but the last is a symlink."""
-    file = open_without_links(folder, path, os.O_PATH | os.O_NOFOLLOW)
+def lstat_without_links(dir_fd: int, path: str) -> os.stat_result:
+    """Return the lstat of `path` under `dir_fd`. Raises OSError (ELOOP) if any component but the last is a symlink."""
+    fd = open_without_links(dir_fd, path, os.O_PATH | os.O_NOFOLLOW)
     try:
-        return os.fstat(file)
+        return os.fstat(fd)
     finally:
-        os.close(file)
+        os.close(fd)
 
 
-def _openat2(folder: int, path: str, flags: int, mode: int, resolve: int) -> int:
+def _openat2(dir_fd: int, path: str, flags: int, mode: int, resolve: int) -> int:
     how = _OpenHow(flags | os.O_CLOEXEC, mode, resolve)
     for _ in range(_MAX_OPENAT2_ATTEMPTS):
         descriptor: int = _libc.syscall(
-            ctypes.c_long(_OPENAT2), folder, os.fsencode(path), ctypes.byref(how), ctypes.c_size_t(ctypes.sizeof(how))
+            ctypes.c_long(_OPENAT2), dir_fd, os.fsencode(path), ctypes.byref(how), ctypes.c_size_t(ctypes.sizeof(how))
         )
         if descriptor >= 0 or ctypes.get_errno() != errno.EAGAIN:
             break
@@ -109,44 +109,44 @@ def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str
     _check_errno(result, target)
 
 
-def open_idmapped_mount(path: str, users: int, *, recursive: bool = False) -> int:
-    """Return a detached mount of `path` for `move_mount`, ID-mapped by the user namespace descriptor `users`.
+def open_idmapped_mount(path: str, userns: int, *, recursive: bool = False) -> int:
+    """Return a detached mount of `path` for `move_mount`, ID-mapped by the user namespace descriptor `userns`.
 
     The mount is private. systemd makes all mounts shared, so unmounting it would otherwise also unmount the submounts of `path`.
     """
-    below = _AT_RECURSIVE if recursive else 0
-    made = _check_errno(
+    recurse = _AT_RECURSIVE if recursive else 0
+    fd = _check_errno(
         _libc.syscall(
-            ctypes.c_long(_OPEN_TREE), _AT_FDCWD, os.fsencode(path), ctypes.c_uint(_CLONE_TREE | os.O_CLOEXEC | below)
+            ctypes.c_long(_OPEN_TREE), _AT_FDCWD, os.fsencode(path), ctypes.c_uint(_CLONE_TREE | os.O_CLOEXEC | recurse)
         ),
         path,
     )
-    wish = _MountAttributes(_MOUNT_ATTR_IDMAP, 0, MS_PRIVATE, users)
+    attrs = _MountAttributes(_MOUNT_ATTR_IDMAP, 0, MS_PRIVATE, userns)
     try:
         _check_errno(
             _libc.syscall(
-                ctypes.c_long(_MOUNT_SETATTR), made, b"", ctypes.c_uint(_AT_EMPTY_PATH | below), ctypes.byref(wish),
-                ctypes.c_size_t(ctypes.sizeof(wish)),
+                ctypes.c_long(_MOUNT_SETATTR), fd, b"", ctypes.c_uint(_AT_EMPTY_PATH | recurse), ctypes.byref(attrs),
+                ctypes.c_size_t(ctypes.sizeof(attrs)),
             ),
             path,
         )  # fmt: skip
     except OSError:
-        os.close(made)
+        os.close(fd)
         raise
-    return made
+    return fd
 
 
-def move_mount(made: int, target: str) -> None:
-    """Attach the detached mount `made` at `target` and close its descriptor."""
+def move_mount(fd: int, target: str) -> None:
+    """Attach the detached mount `fd` at `target` and close its descriptor."""
     try:
         _check_errno(
             _libc.syscall(
-                ctypes.c_long(_MOVE_MOUNT), made, b"", _AT_FDCWD, os.fsencode(target), ctypes.c_uint(_FROM_EMPTY_PATH)
+                ctypes.c_long(_MOVE_MOUNT), fd, b"", _AT_FDCWD, os.fsencode(target), ctypes.c_uint(_FROM_EMPTY_PATH)
             ),
             target,
         )
     finally:
-        os.close(made)
+        os.close(fd)
 
 
 def open_detached_tmpfs() -> int:
@@ -156,35 +156,35 @@ def open_detached_tmpfs() -> int:
 
 def open_detached_fs(kind: str) -> int:
     """Return a descriptor for the root of a new detached file system of a type that needs no options."""
-    made = _check_errno(_libc.syscall(ctypes.c_long(_FSOPEN), kind.encode(), _CLOEXEC), kind)
+    fs_fd = _check_errno(_libc.syscall(ctypes.c_long(_FSOPEN), kind.encode(), _CLOEXEC), kind)
     try:
-        _check_errno(_libc.syscall(ctypes.c_long(_FSCONFIG), made, _FSCONFIG_CMD_CREATE, None, None, 0), kind)
-        return _check_errno(_libc.syscall(ctypes.c_long(_FSMOUNT), made, _CLOEXEC, 0), kind)
+        _check_errno(_libc.syscall(ctypes.c_long(_FSCONFIG), fs_fd, _FSCONFIG_CMD_CREATE, None, None, 0), kind)
+        return _check_errno(_libc.syscall(ctypes.c_long(_FSMOUNT), fs_fd, _CLOEXEC, 0), kind)
     finally:
-        os.close(made)
+        os.close(fs_fd)
 
 
 @contextmanager
 def as_fs_user(uid: int, gid: int) -> Iterator[None]:
     """Make the calling thread create files as this user while keeping root's capabilities."""
-    who = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
+    header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
     sets = (ctypes.c_uint32 * 6)()  # effective, permitted, inheritable: low 32 bits, then high 32 bits
-    _check_errno(_libc.capget(ctypes.byref(who), ctypes.byref(sets)), "")
+    _check_errno(_libc.capget(ctypes.byref(header), ctypes.byref(sets)), "")
     sets[0], sets[3] = sets[1], sets[4]
     _libc.setfsgid(gid)
     _libc.setfsuid(uid)
     try:
-        _check_errno(_libc.capset(ctypes.byref(who), ctypes.byref(sets)), "")
+        _check_errno(_libc.capset(ctypes.byref(header), ctypes.byref(sets)), "")
         yield
     finally:
         _libc.setfsuid(0)
         _libc.setfsgid(0)
 
 
-def enter_user_namespace(users: str) -> None:
-    """Make this single-threaded process root in the user namespace at `users`. Open descriptors are kept."""
-    namespace = os.open(users, os.O_RDONLY | os.O_CLOEXEC)
-    _check_errno(_libc.setns(namespace, _CLONE_NEWUSER), users)
+def enter_user_namespace(path: str) -> None:
+    """Make this single-threaded process root in the user namespace at `path`. Open descriptors are kept."""
+    namespace = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    _check_errno(_libc.setns(namespace, _CLONE_NEWUSER), path)
     os.close(namespace)
     os.setgroups([])
     os.setgid(0)
@@ -202,11 +202,11 @@ def unshare(flags: int) -> None:
 
 def enter_mount_namespace(namespace: str) -> None:
     """Move the calling thread into the mount namespace at `namespace`. The thread must have unshared its working directory."""
-    file = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
+    fd = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        _check_errno(_libc.setns(file, CLONE_NEWNS), namespace)
+        _check_errno(_libc.setns(fd, CLONE_NEWNS), namespace)
     finally:
-        os.close(file)
+        os.close(fd)
 
 
 def die_with_parent(signal: int) -> None:
@@ -214,20 +214,18 @@ def die_with_parent(signal: int) -> None:
     _check_errno(_libc.prctl(_PR_SET_PDEATHSIG, signal, 0, 0, 0), "")
 
 
-def dup_from_process(process: int, number: int) -> int:
-    """Duplicate descriptor `number` of another process into this one."""
-    there = os.pidfd_open(process)
+def dup_from_process(pid: int, fd: int) -> int:
+    """Duplicate descriptor `fd` of another process into this one."""
+    pidfd = os.pidfd_open(pid)
     try:
-        return _check_errno(_libc.syscall(ctypes.c_long(_PIDFD_GETFD), there, number, ctypes.c_uint(0)), str(process))
+        return _check_errno(_libc.syscall(ctypes.c_long(_PIDFD_GETFD), pidfd, fd, ctypes.c_uint(0)), str(pid))
     finally:
-        os.close(there)
+        os.close(pidfd)
 
 
-def punch_hole(file: int, offset: int, length: int) -> None:
+def punch_hole(fd: int, offset: int, length: int) -> None:
     """Deallocate a byte range, which then reads as zeros. Raises OSError (EOPNOTSUPP if the file system has no sparse files)."""
-    _check_errno(
-        _libc.fallocate(file, _KEEP_SIZE | _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)), str(file)
-    )
+    _check_errno(_libc.fallocate(fd, _KEEP_SIZE | _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)), str(fd))
 
 
 def syncfs(descriptor: int) -> None:

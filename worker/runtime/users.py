@@ -48,12 +48,12 @@ def resolve_user(rootfs: Path, user: str, group_add: Sequence[str] = ()) -> Cont
         _parse_group_file(read_in_rootfs(rootfs, "etc/group")),
     )
     name, _, group = user.partition(":")
-    found = _find_user(users, name or "0")
-    gid = _find_group(groups, group).gid if group else found.gid
-    member_of = [] if group else [g.gid for g in groups if found.name and found.name in g.members and g.gid != gid]
+    entry = _find_user(users, name or "0")
+    gid = _find_group(groups, group).gid if group else entry.gid
+    member_of = [] if group else [g.gid for g in groups if entry.name and entry.name in g.members and g.gid != gid]
     added = [_find_group(groups, name).gid for name in group_add]
     # Include the primary group, so that a process cannot bypass a "deny group" rule by dropping it.
-    return ContainerUser(found.uid, gid, list(dict.fromkeys((gid, *member_of, *added))), found.home or "/")
+    return ContainerUser(entry.uid, gid, list(dict.fromkeys((gid, *member_of, *added))), entry.home or "/")
 
 
 def read_in_rootfs(rootfs: Path, path: str) -> str:
@@ -64,10 +64,8 @@ def read_in_rootfs(rootfs: Path, path: str) -> str:
         return ""
     try:
         # Read by the file's size: a maximum-size buffer would be mapped and unmapped on every call.
-        found = os.fstat(fd)
-        return (
-            os.read(fd, min(found.st_size, _MAX_FILE_SIZE)).decode(errors="replace") if S_ISREG(found.st_mode) else ""
-        )
+        info = os.fstat(fd)
+        return os.read(fd, min(info.st_size, _MAX_FILE_SIZE)).decode(errors="replace") if S_ISREG(info.st_mode) else ""
     finally:
         os.close(fd)
 

@@ -31,8 +31,8 @@ class EpochRecord(msgspec.Struct, frozen=True, kw_only=True):
     given: VolumeHandover | None = None
 
 
-def read_epoch_record(folder: Path) -> EpochRecord | None:
+def read_epoch_record(directory: Path) -> EpochRecord | None:
     try:
-        return msgspec.json.decode((folder / EPOCH_FILE).read_bytes(), type=EpochRecord)
+        return msgspec.json.decode((directory / EPOCH_FILE).read_bytes(), type=EpochRecord)
     except FileNotFoundError:
         return None

@@ -53,19 +53,19 @@ class LocalVolumes:
     async def start_up(self) -> None:
         """Load the volumes and their mount state, and clean up any that a crash left partly created or removed."""
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o711)
-        for folder in [*self._directory.iterdir()]:
-            if folder == self.replicas_dir:
+        for directory in [*self._directory.iterdir()]:
+            if directory == self.replicas_dir:
                 continue
-            record = folder / "volume.json"
-            if folder.name.startswith(".") or not record.exists():
-                await self._unmount_and_delete(folder)
+            info_path = directory / "volume.json"
+            if directory.name.startswith(".") or not info_path.exists():
+                await self._unmount_and_delete(directory)
                 continue
-            found = msgspec.json.decode(record.read_bytes(), type=VolumeInfo)
-            if found.name != folder.name:
-                folder = folder.rename(self._directory / found.name)  # finish an interrupted set_aside
-            self._volumes[folder.name] = msgspec.structs.replace(found, status=found.status or msgspec.UNSET)
-            if note := read_epoch_record(folder):
-                self._epoch_records[folder.name] = note
+            info = msgspec.json.decode(info_path.read_bytes(), type=VolumeInfo)
+            if info.name != directory.name:
+                directory = directory.rename(self._directory / info.name)  # finish an interrupted set_aside
+            self._volumes[directory.name] = msgspec.structs.replace(info, status=info.status or msgspec.UNSET)
+            if epoch_record := read_epoch_record(directory):
+                self._epoch_records[directory.name] = epoch_record
         self._mounted = {point.parent.name for point in mounts_below(self._directory) if point.name == "_data"}
 
     @property
@@ -89,16 +89,16 @@ class LocalVolumes:
             name = hex_id()
             labels.setdefault(ANONYMOUS_LABEL, "")
         _check_name(name)
-        wanted = validate_volume_options(options or {})
+        requested = validate_volume_options(options or {})
         async with self._locks[name]:
-            known = self._volumes.get(name)
-            if known is None:
-                known = await self._create(name, wanted, labels)
-        if wanted and wanted != (known.options or {}):
+            volume = self._volumes.get(name)
+            if volume is None:
+                volume = await self._create(name, requested, labels)
+        if requested and requested != (volume.options or {}):
             raise Conflict(
                 f"a volume named {name} already exists with other options: choose a different name", ("volume", name)
             )
-        return known
+        return volume
 
     @asynccontextmanager
     async def restore_into(
@@ -110,17 +110,17 @@ class LocalVolumes:
         """
         _check_name(name)
         self._require_idle(name) if set_aside else self._require_name_free(name)
-        aside = self._directory / f".new-{hex_id()[:12]}"
+        staging = self._directory / f".new-{hex_id()[:12]}"
         try:
-            await asyncio.to_thread((aside / "_data").mkdir, parents=True, mode=0o755)
-            yield aside / "_data"
+            await asyncio.to_thread((staging / "_data").mkdir, parents=True, mode=0o755)
+            yield staging / "_data"
             if set_aside and name in self._volumes:
                 await self.set_aside(name, self.number_of(name) or 1)
             async with self._locks[name]:
                 self._require_name_free(name)
-                await self._create(name, {}, dict(labels or {}), aside)
+                await self._create(name, {}, dict(labels or {}), staging)
         finally:
-            await remove_tree(aside)
+            await remove_tree(staging)
 
     # -- epochs, promotion and demotion
 
@@ -133,62 +133,62 @@ class LocalVolumes:
 
     def epochs(self) -> Mapping[str, int]:
         """Return the epoch of each volume's data, excluding volumes that were set aside."""
-        return {name: note.number for name, note in self._epoch_records.items() if not note.former}
+        return {name: record.number for name, record in self._epoch_records.items() if not record.former}
 
-    def record_epoch(self, name: str, number: int, given: VolumeHandover | None = None) -> None:
-        """Record that the volume's data belongs to epoch `number`."""
-        note = EpochRecord(number=number, given=given)
-        if self._epoch_records.get(name) != note:
-            self._write_epoch_record(name, note)
+    def record_epoch(self, name: str, epoch: int, handover: VolumeHandover | None = None) -> None:
+        """Record the epoch to which the volume's data belongs."""
+        record = EpochRecord(number=epoch, given=handover)
+        if self._epoch_records.get(name) != record:
+            self._write_epoch_record(name, record)
 
-    def _write_epoch_record(self, name: str, note: EpochRecord) -> None:
+    def _write_epoch_record(self, name: str, record: EpochRecord) -> None:
         with translate_disk_full("the volume"):
-            write_file(self._directory / name / EPOCH_FILE, msgspec.json.encode(note))
-        self._epoch_records[name] = note
+            write_file(self._directory / name / EPOCH_FILE, msgspec.json.encode(record))
+        self._epoch_records[name] = record
 
     async def create_from_replica(self, name: str, content: Path, labels: Mapping[str, str]) -> None:
         """Atomically create a volume from `content`, a replica's data directory under `replicas_dir`. Raises Conflict."""
         async with self._locks[name]:
             self._require_name_free(name)
-            aside = content.with_name(TRANSITION_DIR)
-            await asyncio.to_thread(aside.mkdir, exist_ok=True)
+            staging = content.with_name(TRANSITION_DIR)
+            await asyncio.to_thread(staging.mkdir, exist_ok=True)
             if content.exists():
-                os.rename(content, aside / "_data")
-            await self._create(name, {}, dict(labels), aside)
+                os.rename(content, staging / "_data")
+            await self._create(name, {}, dict(labels), staging)
 
-    async def move_out(self, name: str, place: Path) -> None:
-        """Atomically move the volume's whole directory to `place`, which removes the volume. Raises Conflict if it is in use."""
+    async def move_out(self, name: str, destination: Path) -> None:
+        """Atomically move the volume's whole directory to `destination`, which removes the volume. Raises Conflict if it is in use."""
         async with self._locks[name]:
             self.get(name)
             self._require_idle(name)
-            os.rename(self._directory / name, place)
+            os.rename(self._directory / name, destination)
             sync_directory(self._directory)
             del self._volumes[name]
             self._epoch_records.pop(name, None)
             self._list_cache = None
         self._publish_event("destroy", name)
 
-    async def set_aside(self, name: str, number: int) -> str:
-        """Rename a volume whose data predates epoch `number`, and return the new name. Raises Conflict if it is in use."""
+    async def set_aside(self, name: str, epoch: int) -> str:
+        """Rename a volume whose data predates the given epoch, and return the new name. Raises Conflict if it is in use."""
         async with self._locks[name]:
             info = self.get(name)
             self._require_idle(name)
-            names = (f"{name[:230]}.before-{number}{count}" for count in ("", *(f"-{more}" for more in range(2, 1000))))
-            new = next(free for free in names if free not in self._volumes)
+            names = (f"{name[:230]}.before-{epoch}{suffix}" for suffix in ("", *(f"-{n}" for n in range(2, 1000))))
+            new_name = next(free for free in names if free not in self._volumes)
             self._write_epoch_record(
                 name,
                 EpochRecord(number=self._epoch_records[name].number if name in self._epoch_records else 0, former=name),
             )
-            known = msgspec.structs.replace(info, name=new, mountpoint=str(self._data_dir(new)))
-            write_file(self._directory / name / "volume.json", msgspec.json.encode(known))
-            os.rename(self._directory / name, self._directory / new)
+            renamed = msgspec.structs.replace(info, name=new_name, mountpoint=str(self._data_dir(new_name)))
+            write_file(self._directory / name / "volume.json", msgspec.json.encode(renamed))
+            os.rename(self._directory / name, self._directory / new_name)
             sync_directory(self._directory)
             del self._volumes[name]
-            self._volumes[new], self._list_cache = known, None
-            self._epoch_records[new] = self._epoch_records.pop(name)
+            self._volumes[new_name], self._list_cache = renamed, None
+            self._epoch_records[new_name] = self._epoch_records.pop(name)
         self._publish_event("destroy", name)
-        self._publish_event("create", new)
-        return new
+        self._publish_event("create", new_name)
+        return new_name
 
     def _require_idle(self, name: str) -> None:
         if users := self._active_users.get(name):
@@ -208,26 +208,26 @@ class LocalVolumes:
             labels=labels or None,
             options=options or None,
         )
-        number = self.number_of(name)
+        epoch = self.number_of(name)
         with translate_disk_full("the volume"):
-            await asyncio.to_thread(self._create_on_disk, info, content, number)
-        if number:
-            self._epoch_records[name] = EpochRecord(number=number)
+            await asyncio.to_thread(self._create_on_disk, info, content, epoch)
+        if epoch:
+            self._epoch_records[name] = EpochRecord(number=epoch)
         self._volumes[name], self._list_cache = info, None
         self._publish_event("create", name)
         return info
 
-    def _create_on_disk(self, info: VolumeInfo, content: Path | None, number: int) -> None:
-        aside = content or self._directory / f".new-{info.name}"
+    def _create_on_disk(self, info: VolumeInfo, content: Path | None, epoch: int) -> None:
+        staging = content or self._directory / f".new-{info.name}"
         if content is None:
-            (aside / "_data").mkdir(parents=True, mode=0o755)
+            (staging / "_data").mkdir(parents=True, mode=0o755)
         else:
             _sync_filesystem(content)
-        os.chmod(aside, 0o711)
-        if number:
-            write_file(aside / EPOCH_FILE, msgspec.json.encode(EpochRecord(number=number)))
-        write_file(aside / "volume.json", msgspec.json.encode(info))
-        os.rename(aside, self._directory / info.name)
+        os.chmod(staging, 0o711)
+        if epoch:
+            write_file(staging / EPOCH_FILE, msgspec.json.encode(EpochRecord(number=epoch)))
+        write_file(staging / "volume.json", msgspec.json.encode(info))
+        os.rename(staging, self._directory / info.name)
         sync_directory(self._directory)
 
     def get(self, name: str) -> VolumeInfo:
@@ -251,9 +251,9 @@ class LocalVolumes:
                 await mount_volume(info.options, self._data_dir(name))
                 self._mounted.add(name)
             self._users.setdefault(name, set()).add(container_id)
-            busy = self._active_users.setdefault(name, set())
-            if container_id not in busy:
-                busy.add(container_id)
+            active = self._active_users.setdefault(name, set())
+            if container_id not in active:
+                active.add(container_id)
                 self._publish_event("mount", name, container=container_id, destination=info.mountpoint)
         return self._data_dir(name)
 
@@ -291,18 +291,18 @@ class LocalVolumes:
             if users := self.users(name):
                 raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]", ("volume", name))
             await self._unmount(name)
-            grave = self._directory / f".old-{hex_id()[:16]}"
-            os.rename(self._directory / name, grave)
+            trash = self._directory / f".old-{hex_id()[:16]}"
+            os.rename(self._directory / name, trash)
             del self._volumes[name]
             self._epoch_records.pop(name, None)
             self._list_cache = None
         self._publish_event("destroy", name)
-        await remove_tree(grave)
+        await remove_tree(trash)
 
-    async def _unmount_and_delete(self, folder: Path) -> None:
-        for point in mounts_below(folder):
+    async def _unmount_and_delete(self, directory: Path) -> None:
+        for point in mounts_below(directory):
             await asyncio.to_thread(unmount, str(point), MNT_DETACH | UMOUNT_NOFOLLOW)
-        await remove_tree(folder)
+        await remove_tree(directory)
 
     async def populate(self, name: str, source: Path, subpath: str = "") -> None:
         """The caller must have resolved all symlinks in `source` inside the image.
@@ -310,17 +310,17 @@ class LocalVolumes:
         A bind-mounted host directory keeps its owner and mode.
         """
         options = self.get(name).options or {}
-        hosts_own = {"bind", "rbind"} & set(options.get("o", "").split(","))
+        is_bind = {"bind", "rbind"} & set(options.get("o", "").split(","))
         with _open_subdirectory(self._data_dir(name), subpath) as target:
             if target is not None and not await asyncio.to_thread(os.listdir, target):
                 # Use the descriptor, because a container could replace the directory with a symlink.
-                folder = f"/proc/{os.getpid()}/fd/{target}"
-                await run_job("copy", path=str(source), folder=folder, whole=not hosts_own)
+                fd_path = f"/proc/{os.getpid()}/fd/{target}"
+                await run_job("copy", path=str(source), folder=fd_path, whole=not is_bind)
 
     async def recover(self, users: Mapping[str, Sequence[str]], running: Collection[str]) -> None:
         self._users = {name: set(containers) for name, containers in users.items() if containers}
         self._active_users = {
-            name: busy for name, containers in users.items() if (busy := {*containers}.intersection(running))
+            name: active for name, containers in users.items() if (active := {*containers}.intersection(running))
         }
         for name in self._mounted - self._active_users.keys():
             await self._unmount(name)
@@ -341,8 +341,8 @@ class LocalVolumes:
         self._events.publish("volume", action, name, {"driver": "local", **attributes})
 
 
-def _sync_filesystem(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+def _sync_filesystem(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         syncfs(descriptor)
     finally:
@@ -351,28 +351,28 @@ def _sync_filesystem(folder: Path) -> None:
 
 def _remove_user(users: dict[str, set[str]], name: str, container_id: str) -> bool:
     """Remove the container from the volume's set. Return False if it was not in it."""
-    found = users.get(name, set())
-    if container_id not in found:
+    containers = users.get(name, set())
+    if container_id not in containers:
         return False
-    found.remove(container_id)
-    if not found:
+    containers.remove(container_id)
+    if not containers:
         del users[name]
     return True
 
 
 @contextmanager
-def _open_subdirectory(folder: Path, subpath: str) -> Iterator[int | None]:
-    """Yield a descriptor of `subpath`, with symlinks confined to `folder`, or None if it cannot be opened."""
-    top = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    inside = None
+def _open_subdirectory(root: Path, subpath: str) -> Iterator[int | None]:
+    """Yield a descriptor of `subpath`, with symlinks confined to `root`, or None if it cannot be opened."""
+    root_fd = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    fd = None
     try:
         with suppress(OSError):
-            inside = open_in_root(top, subpath or ".", os.O_RDONLY | os.O_DIRECTORY)
-        yield inside
+            fd = open_in_root(root_fd, subpath or ".", os.O_RDONLY | os.O_DIRECTORY)
+        yield fd
     finally:
-        os.close(top)
-        if inside is not None:
-            os.close(inside)
+        os.close(root_fd)
+        if fd is not None:
+            os.close(fd)
 
 
 def _check_name(name: str) -> None:

@@ -38,41 +38,41 @@ def validate_volume_options(options: Mapping[str, str]) -> dict[str, str]:
 
 def mount_arguments(options: Mapping[str, str]) -> tuple[str, str]:
     """Return the device and options for mount(8), which expects the NFS server in the device instead of in Docker's `addr=`."""
-    device, words = options["device"], [word for word in options.get("o", "").split(",") if word]
+    device, flags = options["device"], [flag for flag in options.get("o", "").split(",") if flag]
     if options["type"] in ("nfs", "nfs4") and device.startswith(":"):
-        server = next((word.removeprefix("addr=") for word in words if word.startswith("addr=")), "")
+        server = next((flag.removeprefix("addr=") for flag in flags if flag.startswith("addr=")), "")
         device = (f"[{server}]" if ":" in server else server) + device
-        words = [word for word in words if not word.startswith("addr=")]
-    return device, ",".join(words)
+        flags = [flag for flag in flags if not flag.startswith("addr=")]
+    return device, ",".join(flags)
 
 
 @contextmanager
 def _mount_command(options: Mapping[str, str], target: Path) -> Iterator[list[str]]:
     """Yield the mount(8) command. A password is passed in an in-memory fstab, because all users can read process arguments."""
-    device, words = mount_arguments(options)
-    if not _PASSWORD_PATTERN.search(words):
-        yield ["mount", "-t", options["type"], *(["-o", words] if words else []), "--", device, str(target)]
+    device, flags = mount_arguments(options)
+    if not _PASSWORD_PATTERN.search(flags):
+        yield ["mount", "-t", options["type"], *(["-o", flags] if flags else []), "--", device, str(target)]
         return
-    table = os.memfd_create("mount")
+    fstab_fd = os.memfd_create("mount")
     try:
         os.write(
-            table, " ".join(map(_escape_fstab_field, (device, str(target), options["type"], words))).encode() + b"\n"
+            fstab_fd, " ".join(map(_escape_fstab_field, (device, str(target), options["type"], flags))).encode() + b"\n"
         )
-        yield ["mount", "-T", f"/proc/{os.getpid()}/fd/{table}", "--", str(target)]
+        yield ["mount", "-T", f"/proc/{os.getpid()}/fd/{fstab_fd}", "--", str(target)]
     finally:
-        os.close(table)
+        os.close(fstab_fd)
 
 
-def _escape_fstab_field(word: str) -> str:
+def _escape_fstab_field(field: str) -> str:
     """Escape the characters that would end an fstab(5) field, in octal."""
-    return re.sub(r"[\s\\#]", lambda found: f"\\{ord(found[0]):03o}", word)
+    return re.sub(r"[\s\\#]", lambda match: f"\\{ord(match[0]):03o}", field)
 
 
 async def mount_volume(options: Mapping[str, str], target: Path) -> None:
     """Mount the volume at `target` with mount(8), which understands every file system's options. Raises ShoalError on failure."""
     with _mount_command(options, target) as command:
         process = await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=DEVNULL, stderr=PIPE)
-        _, complaint = await process.communicate()
+        _, stderr = await process.communicate()
     if process.returncode:
-        reason = complaint.decode(errors="replace").partition("\n")[0] or f"mount ended with {process.returncode}"
+        reason = stderr.decode(errors="replace").partition("\n")[0] or f"mount ended with {process.returncode}"
         raise ShoalError(f"failed to mount local volume: {reason}")

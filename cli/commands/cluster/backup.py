@@ -53,7 +53,7 @@ def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) ->
     passphrase = b"" if unsealed else read_passphrases(passphrase_file, confirm=True)[0]
     data = _download_backup(session.client)
     try:
-        head = files.read_backup_header(data)
+        header = files.read_backup_header(data)
         write_file(path, data if unsealed else files.encrypt_backup(data, passphrase))
     except ShoalError as error:
         raise CliError(error.message) from None
@@ -64,7 +64,7 @@ def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) ->
             f"WARNING! {file} is not sealed: everybody who can read it has the cluster's keys and secrets.",
             err=True,
         )
-    print(f"{file} has the state of cluster {head.cluster_id} at {head.made}.")
+    print(f"{file} has the state of cluster {header.cluster_id} at {header.made}.")
 
 
 @command(
@@ -87,13 +87,13 @@ def restore(
     session: Session, file: str, passphrase_file: str, listen_addr: str, advertise_addr: str, data_path_addr: str
 ) -> None:
     """This node becomes the cluster's only manager. Stop all former managers first. One that comes back later becomes a worker."""
-    head, data = read_backup(file, passphrase_file)
+    header, data = read_backup(file, passphrase_file)
     query = {"listen": listen_addr, "advertise": advertise_addr, "dataPath": data_path_addr}
     with session.client.stream(
         "POST", RESTORE_PATH, query=query, body=data, kind="application/octet-stream"
     ) as response:
         node = response.json()
-    print(f"Cluster {head.cluster_id} has its state of {head.made} again. Node {node} is its only manager.")
+    print(f"Cluster {header.cluster_id} has its state of {header.made} again. Node {node} is its only manager.")
 
 
 def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, bytes]:
@@ -101,8 +101,8 @@ def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, by
     with open_input(file, "a backup") as stream:
         data = stream.read()
     try:
-        head = files.read_backup_header(data)
-        return head, decrypt_backup(data, read_passphrases(passphrase_file)) if head.sealing is not None else data
+        header = files.read_backup_header(data)
+        return header, decrypt_backup(data, read_passphrases(passphrase_file)) if header.sealing is not None else data
     except ShoalError as error:
         raise CliError(f"{file}: {error.message}") from None
 
@@ -129,14 +129,14 @@ def read_passphrases(file: str, *, confirm: bool = False) -> list[bytes]:
     """
     if file:
         with open_input(file, "the passphrase") as stream:
-            found = _passphrase_candidates(stream.read())
+            candidates = _passphrase_candidates(stream.read())
     elif not sys.stdin.isatty():
         raise CliError("a passphrase is needed: give a file with it by --passphrase-file")
     else:
-        found = [os.fsencode(_prompt_passphrase(confirm))]
-    if not found[0]:
+        candidates = [os.fsencode(_prompt_passphrase(confirm))]
+    if not candidates[0]:
         raise CliError("the passphrase is empty")
-    return found
+    return candidates
 
 
 def _passphrase_candidates(data: bytes) -> list[bytes]:

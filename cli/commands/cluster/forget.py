@@ -22,7 +22,7 @@ def forget(session: Session, force: bool) -> None:
     """Managers of an older version stop if they meet kinds of objects that they do not know. This removes those that the cluster can do
     without, and names the others. Services, tasks and volumes stay as they are."""
     confirm(force, _WARNING)
-    said = session.client.post(FORGET_PATH)
-    print(f"Forgotten: {escape_controls(said['Forgotten'] or 'nothing')}.")
-    if said["Left"]:
-        print(f"Left: {escape_controls(said['Left'])}. Remove them, too, if the older version does not know them.")
+    response = session.client.post(FORGET_PATH)
+    print(f"Forgotten: {escape_controls(response['Forgotten'] or 'nothing')}.")
+    if response["Left"]:
+        print(f"Left: {escape_controls(response['Left'])}. Remove them, too, if the older version does not know them.")

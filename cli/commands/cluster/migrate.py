@@ -31,18 +31,18 @@ MIGRATION_TIMEOUT = 60.0  # seconds for this node's manager to switch stores
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait until this node's manager has changed over")
 @grammar.pass_session
 def migrate(session: Session, store: str, prefix: str, detach: bool) -> None:
-    place = session.client.post(MIGRATE_PATH, {"store": store, "prefix": prefix})
+    location = session.client.post(MIGRATE_PATH, {"store": store, "prefix": prefix})
     if not detach:
-        _wait_for_migration(session, place["number"])
-    print(_describe_store(place))
+        _wait_for_migration(session, location["number"])
+    print(_describe_store(location))
 
 
-def _wait_for_migration(session: Session, number: int) -> None:
-    """Wait until this node's manager serves from store generation `number`. It does not respond while switching."""
+def _wait_for_migration(session: Session, generation: int) -> None:
+    """Wait until this node's manager serves from the given store generation. It does not respond while switching."""
     deadline = time.monotonic() + MIGRATION_TIMEOUT
     while time.monotonic() < deadline:
         try:
-            if session.client.get(STORE_PATH)["number"] >= number:
+            if session.client.get(STORE_PATH)["number"] >= generation:
                 return
         except (ApiError, ConnectError):
             pass
@@ -52,7 +52,7 @@ def _wait_for_migration(session: Session, number: int) -> None:
     )
 
 
-def _describe_store(place: dict[str, str]) -> str:
-    if place["store"] == "raft":
+def _describe_store(location: dict[str, str]) -> str:
+    if location["store"] == "raft":
         return "The cluster's state is in its managers now."
-    return f"The cluster's state is in {place['store']} now, below {place['prefix']}."
+    return f"The cluster's state is in {location['store']} now, below {location['prefix']}."

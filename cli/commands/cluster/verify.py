@@ -61,17 +61,17 @@ _COLUMNS: Columns = {
 def verify(file: str, passphrase_file: str, form: str, no_trunc: bool) -> None:
     """Needs no daemon and changes nothing. Everything in the file is read as `shoal cluster restore` does. The exit code is 0 if the
     backup can be restored by this version, and 1 if it cannot."""
-    head, data = read_backup(file, passphrase_file)
+    header, data = read_backup(file, passphrase_file)
     try:
-        found = summarize_backup(cluster_backup.unpack_backup(data))
+        summaries = summarize_backup(cluster_backup.unpack_backup(data))
     except ShoalError as error:
         raise CliError(f"{file}: {error.message}") from None
     if not form:
-        sealed = "sealed" if head.sealing else "not sealed: everybody who can read it has all secrets"
+        sealed = "sealed" if header.sealing else "not sealed: everybody who can read it has all secrets"
         print(
-            f"{escape_controls(file)} is good. It has the state of cluster {head.cluster_id} at {head.made}, {sealed}.\n"
+            f"{escape_controls(file)} is good. It has the state of cluster {header.cluster_id} at {header.made}, {sealed}.\n"
         )
-    print_list(found, _COLUMNS, [*_COLUMNS], form=form, trunc=not no_trunc)
+    print_list(summaries, _COLUMNS, [*_COLUMNS], form=form, trunc=not no_trunc)
 
 
 def summarize_backup(content: cluster_backup.BackupContent) -> list[KindSummary]:
@@ -83,25 +83,25 @@ def summarize_backup(content: cluster_backup.BackupContent) -> list[KindSummary]
         ]
     except msgspec.DecodeError as error:
         raise ShoalError(f"the backup holds no state that this version can read: {error}") from None
-    if not any(isinstance(one, model.Cluster) for one in objects):
+    if not any(isinstance(obj, model.Cluster) for obj in objects):
         raise ShoalError("the backup holds no cluster")
     return [
-        part
-        for kind, word in _KIND_LABELS.items()
-        if (part := _summarize_kind(word, (o for o in objects if type(o) is kind))).total
+        summary
+        for kind, label in _KIND_LABELS.items()
+        if (summary := _summarize_kind(label, (o for o in objects if type(o) is kind))).total
     ]
 
 
 def _decode_object(kind: str, raw: msgspec.Raw) -> Any:
-    known = getattr(model, kind, None)
-    if known is None:
+    model_type = getattr(model, kind, None)
+    if model_type is None:
         raise ShoalError(f"the backup has objects of kind {kind}, which this version does not know: use a newer Shoal")
-    return msgspec.msgpack.decode(raw, type=known)
+    return msgspec.msgpack.decode(raw, type=model_type)
 
 
-def _summarize_kind(word: str, objects: Iterable[Any]) -> KindSummary:
-    names = [_display_name(one) for one in objects]
-    return KindSummary(word, len(names), sorted(filter(None, names)))
+def _summarize_kind(label: str, objects: Iterable[Any]) -> KindSummary:
+    names = [_display_name(obj) for obj in objects]
+    return KindSummary(label, len(names), sorted(filter(None, names)))
 
 
 def _display_name(object: Any) -> str:

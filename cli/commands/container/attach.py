@@ -22,12 +22,12 @@ from cli.terminal.tty import check_terminal
 @grammar.pass_session
 def attach(session: Session, detach_keys: str, no_stdin: bool, sig_proxy: bool, name: str) -> None:
     client = session.client
-    found = apply_to_container(client, name, lambda n: client.get(object_path("containers", n, "json")))
-    _check_attachable(found["State"])
-    config = found["Config"]
+    container = apply_to_container(client, name, lambda n: client.get(object_path("containers", n, "json")))
+    _check_attachable(container["State"])
+    config = container["Config"]
     streams = AttachOptions(not no_stdin and bool(config.get("OpenStdin")), bool(config.get("Tty")), detach_keys)
     check_terminal(streams.stdin, streams.tty)
-    raise SilentExit(ContainerAttachment(client, found["Id"], streams).attach_to_running(proxy=sig_proxy))
+    raise SilentExit(ContainerAttachment(client, container["Id"], streams).attach_to_running(proxy=sig_proxy))
 
 
 def _check_attachable(state: dict[str, object]) -> None:

@@ -35,47 +35,47 @@ from cli.show.files import open_input, read_chunks, save_stream
 @grammar.pass_session
 def cp(session: Session, archive: bool, follow_link: bool, source: str, target: str) -> None:
     """`-` stands for a tar archive on standard input or output."""
-    origin, goal = parse_copy_path(source), parse_copy_path(target)
-    if origin.container and goal.container:
+    src, dest = parse_copy_path(source), parse_copy_path(target)
+    if src.container and dest.container:
         raise CliError("copying between containers is not supported: copy to this machine first")
     client = session.client
-    if origin.container:
-        origin = origin._replace(container=resolve_container_id(client, origin.container))
-        _copy_from_container(client, origin, goal, owners=archive, follow=follow_link)
-    elif goal.container:
-        goal = goal._replace(container=resolve_container_id(client, goal.container))
-        _copy_to_container(client, origin, goal, owners=archive, follow=follow_link)
+    if src.container:
+        src = src._replace(container=resolve_container_id(client, src.container))
+        _copy_from_container(client, src, dest, owners=archive, follow=follow_link)
+    elif dest.container:
+        dest = dest._replace(container=resolve_container_id(client, dest.container))
+        _copy_to_container(client, src, dest, owners=archive, follow=follow_link)
         if sys.stderr.isatty():
             grammar.echo(f"Copied to {target}", err=True)
     else:
         raise grammar.UsageError("must specify at least one container source, as CONTAINER:PATH")
 
 
-def _copy_from_container(client: Client, origin: CopyPath, goal: CopyPath, *, owners: bool, follow: bool) -> None:
-    if follow and not is_contents_only(origin.path):
-        origin = follow_source_link(client, origin)
-    if goal.is_stream:
-        save_stream(lambda: download_archive(client, origin)[0], "")
+def _copy_from_container(client: Client, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:
+    if follow and not is_contents_only(src.path):
+        src = follow_source_link(client, src)
+    if dest.is_stream:
+        save_stream(lambda: download_archive(client, src)[0], "")
         return
-    response, found = download_archive(client, origin, sparse=True)
+    response, src_stat = download_archive(client, src, sparse=True)
     with response:
-        here = PathKind(os.path.exists(goal.path), os.path.isdir(goal.path))
-        extract_tar(response.chunks(), resolve_destination(origin.path, found.is_dir, goal.path, here), owners=owners)
+        dest_kind = PathKind(os.path.exists(dest.path), os.path.isdir(dest.path))
+        extract_tar(
+            response.chunks(), resolve_destination(src.path, src_stat.is_dir, dest.path, dest_kind), owners=owners
+        )
 
 
-def _copy_to_container(client: Client, origin: CopyPath, goal: CopyPath, *, owners: bool, follow: bool) -> None:
-    goal, there = resolve_container_target(client, goal)
-    if origin.is_stream:
-        if not there.folder:
-            raise CliError(f"the target {goal.container}:{goal.path} must be a folder for an archive")
+def _copy_to_container(client: Client, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:
+    dest, dest_kind = resolve_container_target(client, dest)
+    if src.is_stream:
+        if not dest_kind.folder:
+            raise CliError(f"the target {dest.container}:{dest.path} must be a folder for an archive")
         with open_input("-", "an archive") as file:
-            upload_archive(client, goal.container, goal.path, read_chunks(file), owners=owners)
+            upload_archive(client, dest.container, dest.path, read_chunks(file), owners=owners)
         return
-    if not os.path.lexists(origin.path):
-        raise CliError(f"no such file or folder: {origin.path}")
-    source = (
-        os.path.realpath(origin.path) if follow or is_contents_only(origin.path) else origin.path.rstrip("/") or "/"
-    )
-    is_folder = os.path.isdir(source) and not os.path.islink(source)
-    where = resolve_destination(origin.path, is_folder, goal.path, there)
-    upload_archive(client, goal.container, where.folder, pack_tar(source, where.name), owners=owners)
+    if not os.path.lexists(src.path):
+        raise CliError(f"no such file or folder: {src.path}")
+    source = os.path.realpath(src.path) if follow or is_contents_only(src.path) else src.path.rstrip("/") or "/"
+    is_dir = os.path.isdir(source) and not os.path.islink(source)
+    target = resolve_destination(src.path, is_dir, dest.path, dest_kind)
+    upload_archive(client, dest.container, target.folder, pack_tar(source, target.name), owners=owners)

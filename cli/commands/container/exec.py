@@ -46,14 +46,14 @@ def execute(session: Session, /, **_: object) -> None:
     if not params["detach"]:
         check_terminal(params["interactive"], params["tty"])
     client = session.client
-    made = apply_to_container(
+    response = apply_to_container(
         client, params["container"], lambda n: client.post(object_path("containers", n, "exec"), request)
     )
-    created = made["Id"]
+    exec_id = response["Id"]
     if params["detach"]:
-        client.post(object_path("exec", created, "start"), {"Detach": True, "Tty": params["tty"]})
+        client.post(object_path("exec", exec_id, "start"), {"Detach": True, "Tty": params["tty"]})
         return
-    raise SilentExit(_run_attached_exec(client, created, params))
+    raise SilentExit(_run_attached_exec(client, exec_id, params))
 
 
 def exec_body(ctx: grammar.Context) -> dict[str, Any]:

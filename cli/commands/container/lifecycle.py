@@ -28,12 +28,16 @@ _timeout_option = grammar.option(
 def _for_each_target(
     client: Client,
     names: tuple[str, ...],
-    act: Callable[[str], Any],
-    of_services: Callable[[list[Service]], Any],
-    say: Callable[[str], str] | None = str,
+    on_container: Callable[[str], Any],
+    on_services: Callable[[list[Service]], Any],
+    describe: Callable[[str], str] | None = str,
 ) -> None:
-    """Call `act` for each name that is a container, and `of_services` for each that resolves to services instead."""
-    for_each_name(names, lambda name: resolve_name(client, name, act, lambda found: of_services(found.services)), say)
+    """Call `on_container` for each name that is a container, and `on_services` for each that resolves to services instead."""
+    for_each_name(
+        names,
+        lambda name: resolve_name(client, name, on_container, lambda match: on_services(match.services)),
+        describe,
+    )
 
 
 @command(
@@ -59,8 +63,8 @@ def stop(session: Session, signal: str | None, timeout: int | None, names: tuple
         service = _service_of_task(client, name) if name.rpartition(".")[2].isdigit() else ""
         client.post(object_path("containers", name, "stop"), t=timeout, signal=signal)
         if service:
-            told = f"{service} may start another task instead: `shoal stop {service}` stops the service"
-            grammar.echo(told, err=True)
+            hint = f"{service} may start another task instead: `shoal stop {service}` stops the service"
+            grammar.echo(hint, err=True)
 
     _for_each_target(client, names, stop_container, stop_services)
 
@@ -179,10 +183,12 @@ def rm(session: Session, force: bool, volumes: bool, names: tuple[str, ...]) -> 
     client = session.client
 
     def remove(name: str) -> None:
-        def reject_service(found: ServiceMatch) -> None:
-            full = found.stack or found.services[0]["Spec"]["Name"]
-            how = f"a stack: `shoal down -p {full}`" if found.stack else f"a service: `shoal service rm {full}`"
-            raise ApiError(404, f"No such container: {name}. {name} is {how} removes it")
+        def reject_service(match: ServiceMatch) -> None:
+            full_name = match.stack or match.services[0]["Spec"]["Name"]
+            hint = (
+                f"a stack: `shoal down -p {full_name}`" if match.stack else f"a service: `shoal service rm {full_name}`"
+            )
+            raise ApiError(404, f"No such container: {name}. {name} is {hint} removes it")
 
         resolve_name(
             client,

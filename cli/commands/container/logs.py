@@ -58,9 +58,9 @@ def logs(
             copy = copy_raw if tty else copy_frames
             copy(response.chunks())
 
-    def print_services_logs(found: ServiceMatch) -> None:
+    def print_services_logs(match: ServiceMatch) -> None:
         from cli.commands.stack.logs import print_service_logs
 
-        print_service_logs(client, found, query)
+        print_service_logs(client, match, query)
 
     resolve_name(client, name, print_container_logs, print_services_logs)

@@ -65,46 +65,46 @@ def ls(
     sizes = sizes or ".Size" in form
     query = {"all": everything or limit is not None, "limit": limit, "size": sizes}
     client = session.client
-    found = (
+    containers = (
         _list_by_names(client, names, filters, query)
         if names
         else list_containers(client, cluster, filters=filters, **query)
     )
-    cluster = cluster or len({container.get("Node") for container in found}) > 1
-    shown = [*DEFAULT_COLUMNS, *(["Node"] if cluster else []), *(["Size"] if sizes else [])]
-    known = container_list_columns(not no_trunc, digests=bool(form))
-    print_list(found, known, shown, form=form, quiet="ID" if quiet else "", trunc=not no_trunc)
+    cluster = cluster or len({container.get("Node") for container in containers}) > 1
+    visible = [*DEFAULT_COLUMNS, *(["Node"] if cluster else []), *(["Size"] if sizes else [])]
+    columns = container_list_columns(not no_trunc, digests=bool(form))
+    print_list(containers, columns, visible, form=form, quiet="ID" if quiet else "", trunc=not no_trunc)
 
 
 def _list_by_names(
     client: Client, names: tuple[str, ...], filters: dict[str, list[str]], query: dict[str, Any]
 ) -> list[dict[str, Any]]:
     """List the named containers, and the containers of the named services on all nodes."""
-    found: dict[str, dict[str, Any]] = {}
+    matches: dict[str, dict[str, Any]] = {}
 
     def container_filters(name: str) -> list[tuple[bool, str, str]]:
         return [(False, "id", client.get(object_path("containers", name, "json"))["Id"])]
 
-    def service_filters(found: ServiceMatch) -> list[tuple[bool, str, str]]:
-        return [(True, "label", f"com.docker.swarm.service.id={service['ID']}") for service in found.services]
+    def service_filters(matches: ServiceMatch) -> list[tuple[bool, str, str]]:
+        return [(True, "label", f"com.docker.swarm.service.id={service['ID']}") for service in matches.services]
 
     for name in names:
         for cluster, key, value in resolve_name(client, name, container_filters, service_filters):
-            meant = {**filters, key: [*filters.get(key, []), value]}
-            found |= {
-                container["Id"]: container for container in list_containers(client, cluster, filters=meant, **query)
+            combined = {**filters, key: [*filters.get(key, []), value]}
+            matches |= {
+                container["Id"]: container for container in list_containers(client, cluster, filters=combined, **query)
             }
-    return [*found.values()]
+    return [*matches.values()]
 
 
 def list_containers(client: Client, cluster: bool, **query: Any) -> list[dict[str, Any]]:
     """List this node's containers or, with `cluster`, the service containers of all nodes. Warn on stderr about missing nodes."""
     if not cluster:
         return list(client.get("/containers/json", **query))
-    answer = client.get("/shoal/v1/containers", **query)
-    for warning in answer["Warnings"]:
+    response = client.get("/shoal/v1/containers", **query)
+    for warning in response["Warnings"]:
         print(f"WARNING: {warning}", file=sys.stderr)
-    return list(answer["Containers"])
+    return list(response["Containers"])
 
 
 def container_list_columns(trunc: bool, *, digests: bool = True) -> Columns:
@@ -134,12 +134,13 @@ def container_list_columns(trunc: bool, *, digests: bool = True) -> Columns:
     }
 
 
-def format_local_time(moment: float) -> str:
+def format_local_time(timestamp: float) -> str:
     """Format a UNIX timestamp as local date, time and zone."""
     from datetime import datetime
 
     return (
-        datetime.fromtimestamp(moment).astimezone().strftime("%Y-%m-%d %H:%M:%S %z ") + time.localtime(moment).tm_zone
+        datetime.fromtimestamp(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S %z ")
+        + time.localtime(timestamp).tm_zone
     )
 
 
@@ -161,5 +162,5 @@ def _format_mount(mount: dict[str, Any], trunc: bool) -> str:
 
 
 def _format_disk_usage(container: dict[str, Any]) -> str:
-    written, whole = container.get("SizeRw") or 0, container.get("SizeRootFs") or 0
-    return f"{format_size(written, 3)} (virtual {format_size(whole, 3)})" if whole else format_size(written, 3)
+    written, total = container.get("SizeRw") or 0, container.get("SizeRootFs") or 0
+    return f"{format_size(written, 3)} (virtual {format_size(total, 3)})" if total else format_size(written, 3)

@@ -28,10 +28,10 @@ def port(session: Session, name: str, private: str | None) -> None:
             for binding in ports[key] or []:
                 print(f"{key} -> {_format_binding(binding)}")
         return
-    wanted = private if "/" in private else f"{private}/tcp"
-    if not ports.get(wanted):
-        raise CliError(f"Error: No public port '{wanted}' published for {name}")
-    for binding in ports[wanted]:
+    port_key = private if "/" in private else f"{private}/tcp"
+    if not ports.get(port_key):
+        raise CliError(f"Error: No public port '{port_key}' published for {name}")
+    for binding in ports[port_key]:
         print(_format_binding(binding))
 
 
@@ -39,20 +39,20 @@ def _port_bindings(client: Client, name: str) -> dict[str, list[dict[str, str]]]
     """Return the port bindings of a container or service. A service's ports are published on every node."""
 
     def container_bindings(name: str) -> dict[str, list[dict[str, str]]]:
-        found = client.get(object_path("containers", name, "json"))
-        if id := (found["Config"].get("Labels") or {}).get("com.docker.swarm.service.id"):
+        target = client.get(object_path("containers", name, "json"))
+        if id := (target["Config"].get("Labels") or {}).get("com.docker.swarm.service.id"):
             return _service_bindings(client.get(object_path("services", id)))
-        return found["NetworkSettings"].get("Ports") or {}
+        return target["NetworkSettings"].get("Ports") or {}
 
-    return resolve_name(client, name, container_bindings, lambda found: _service_bindings(found.single_service))
+    return resolve_name(client, name, container_bindings, lambda target: _service_bindings(target.single_service))
 
 
 def _service_bindings(service: dict[str, Any]) -> dict[str, list[dict[str, str]]]:
-    found: dict[str, list[dict[str, str]]] = {}
+    bindings: dict[str, list[dict[str, str]]] = {}
     for port in (service.get("Endpoint") or {}).get("Ports") or []:
-        place = {"HostIp": "0.0.0.0", "HostPort": str(port.get("PublishedPort", 0))}
-        found.setdefault(f"{port['TargetPort']}/{port['Protocol']}", []).append(place)
-    return found
+        binding = {"HostIp": "0.0.0.0", "HostPort": str(port.get("PublishedPort", 0))}
+        bindings.setdefault(f"{port['TargetPort']}/{port['Protocol']}", []).append(binding)
+    return bindings
 
 
 def _format_binding(binding: dict[str, str]) -> str:

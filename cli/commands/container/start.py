@@ -35,21 +35,21 @@ def start(session: Session, attach: bool, detach_keys: str, interactive: bool, n
         return
     if len(names) > 1:
         raise grammar.UsageError("you cannot start and attach multiple containers at once")
-    found = session.client.get(object_path("containers", names[0], "json"))
-    config = found["Config"]
+    container = session.client.get(object_path("containers", names[0], "json"))
+    config = container["Config"]
     streams = AttachOptions(interactive and bool(config.get("OpenStdin")), bool(config.get("Tty")), detach_keys)
     check_terminal(streams.stdin, streams.tty)
-    removed = bool(found["HostConfig"].get("AutoRemove"))
-    raise SilentExit(ContainerAttachment(session.client, found["Id"], streams).run(removed=removed))
+    auto_remove = bool(container["HostConfig"].get("AutoRemove"))
+    raise SilentExit(ContainerAttachment(session.client, container["Id"], streams).run(removed=auto_remove))
 
 
 def _start_by_name(client: Client, name: str) -> None:
     """Start a container, service or stack. A task never runs twice, so naming an exited task starts its service instead."""
 
-    def start_services(found: ServiceMatch) -> None:
+    def start_services(match: ServiceMatch) -> None:
         from cli.names.actions import start_and_wait
 
-        start_and_wait(client, found.services)
+        start_and_wait(client, match.services)
 
     try:
         resolve_name(client, name, lambda n: start_container(client, n), start_services)

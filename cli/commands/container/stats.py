@@ -61,19 +61,19 @@ def stats(
         return
     if nodes:
         raise grammar.UsageError("--nodes needs --since: `shoal node stats` shows the present")
-    board = StatsCollector(session.client, names, everything, cluster)
+    collector = StatsCollector(session.client, names, everything, cluster)
     live = not no_stream
-    board.refresh_containers()
+    collector.refresh_containers()
     while True:
-        figures = board.latest_usage(wait=no_stream)
+        usage = collector.latest_usage(wait=no_stream)
         if live and sys.stdout.isatty():
             sys.stdout.write(_CLEAR_SCREEN)
-        print_list(figures, stats_columns(not no_trunc), DEFAULT_COLUMNS, form=form, trunc=not no_trunc)
+        print_list(usage, stats_columns(not no_trunc), DEFAULT_COLUMNS, form=form, trunc=not no_trunc)
         sys.stdout.flush()
-        if not live or (names and board.all_streams_ended):
+        if not live or (names and collector.all_streams_ended):
             return
         time.sleep(REFRESH_INTERVAL)
-        board.refresh_containers()
+        collector.refresh_containers()
 
 
 def _print_history(client: Client, since: int, form: str, nodes: bool, names: tuple[str, ...]) -> None:
@@ -82,10 +82,10 @@ def _print_history(client: Client, since: int, form: str, nodes: bool, names: tu
     if nodes and names:
         raise grammar.UsageError("--nodes shows all nodes: leave the names out")
     ids = [service["ID"] for name in names for service in resolve_services(client, name)]
-    found = client.get(f"/{_HISTORY_PATH}", since=since, service=ids)
-    history.print_usage_history(found["Nodes" if nodes else "Services"], form, nodes=nodes)
-    if found["Missing"]:
-        missing = ", ".join(found["Missing"])
+    response = client.get(f"/{_HISTORY_PATH}", since=since, service=ids)
+    history.print_usage_history(response["Nodes" if nodes else "Services"], form, nodes=nodes)
+    if response["Missing"]:
+        missing = ", ".join(response["Missing"])
         print(f"not all is known: these managers do not answer: {missing}", file=sys.stderr)
 
 
@@ -107,17 +107,17 @@ class StatsCollector:
 
     def refresh_containers(self) -> None:
         """Start tracking new containers and drop those that are no longer listed."""
-        wanted = (
+        ids = (
             self._container_ids
             if self._has_names
             else tuple(
                 container["Id"] for container in list_containers(self._client, self._cluster, all=self._include_stopped)
             )
         )
-        for name in set(self._threads) - set(wanted):
+        for name in set(self._threads) - set(ids):
             del self._threads[name]
             self._usage.pop(name, None)
-        for name in wanted:
+        for name in ids:
             if name not in self._threads:
                 self._threads[name] = threading.Thread(target=self._read_stats, args=(name,), daemon=True)
                 self._threads[name].start()
@@ -137,9 +137,9 @@ class StatsCollector:
             with self._client.stream(
                 "GET", object_path("containers", name, "stats"), query={"stream": True}
             ) as response:
-                for number, message in enumerate(response.iter_json()):
+                for index, message in enumerate(response.iter_json()):
                     # The first message has no previous sample, so its CPU percentage is meaningless.
-                    if number or (message.get("precpu_stats") or {}).get("system_cpu_usage"):
+                    if index or (message.get("precpu_stats") or {}).get("system_cpu_usage"):
                         self._usage[name] = usage_from_stats(message)
         except (ApiError, ConnectError, CliError):
             self._usage.pop(name, None)

@@ -19,5 +19,7 @@ from cli.show.table import print_table
 @grammar.pass_session
 def top(session: Session, name: str, words: tuple[str, ...]) -> None:
     client, options = session.client, " ".join(words) or None
-    found = apply_to_container(client, name, lambda n: client.get(object_path("containers", n, "top"), ps_args=options))
-    print_table([found["Titles"], *(found["Processes"] or [])])
+    response = apply_to_container(
+        client, name, lambda n: client.get(object_path("containers", n, "top"), ps_args=options)
+    )
+    print_table([response["Titles"], *(response["Processes"] or [])])

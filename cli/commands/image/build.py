@@ -41,9 +41,9 @@ def _parse_cache_from(text: str) -> str:
     return rest.removeprefix("ref=")
 
 
-def _merge_name_lists(given: Iterable[str]) -> str:
+def _merge_name_lists(lists: Iterable[str]) -> str:
     """Merge comma-separated lists into one JSON array."""
-    return json.dumps([name for text in given for name in text.split(",") if name])
+    return json.dumps([name for text in lists for name in text.split(",") if name])
 
 
 def _parse_progress(text: str) -> str:
@@ -143,23 +143,23 @@ def _build_query(ctx: grammar.Context, label: Iterable[tuple[str, str]]) -> dict
         value = ctx.params.get(parameter.name) if parameter.to else None
         if value not in (None, ()):
             query[parameter.to] = parameter.shape(value) if parameter.shape else value
-    if found := collect_labels((), label):
-        query["labels"] = found
+    if labels := collect_labels((), label):
+        query["labels"] = labels
     return query
 
 
 def _run_build(
-    session: Session, query: dict[str, Any], sources: BuildSources, board: BuildDisplay, *, compress: bool
+    session: Session, query: dict[str, Any], sources: BuildSources, display: BuildDisplay, *, compress: bool
 ) -> str:
     """Run the build and return the image ID. Raises CliError with the exit code of a failed step."""
     image = ""
-    with stream_build(session.client, query, sources, compress=compress) as events, board.activate():
-        for document in events:
-            if document.get("error"):
-                detail = document.get("errorDetail") or {}
-                raise CliError(str(document["error"]), int(detail.get("code") or 1))
-            image = (document.get("aux") or {}).get("ID") or image
-            board.handle_event(document)
+    with stream_build(session.client, query, sources, compress=compress) as events, display.activate():
+        for event in events:
+            if event.get("error"):
+                detail = event.get("errorDetail") or {}
+                raise CliError(str(event["error"]), int(detail.get("code") or 1))
+            image = (event.get("aux") or {}).get("ID") or image
+            display.handle_event(event)
     if not image:
         raise CliError("the build ended without an image")
     return image

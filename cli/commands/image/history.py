@@ -25,9 +25,9 @@ DEFAULT_COLUMNS = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]
 @name_argument("IMAGE")
 @grammar.pass_session
 def history(session: Session, form: str, human: bool, no_trunc: bool, quiet: bool, name: str) -> None:
-    found = session.client.get(image_api_path(name, "history"))
+    layers = session.client.get(image_api_path(name, "history"))
     print_list(
-        found,
+        layers,
         _columns(not no_trunc, human),
         DEFAULT_COLUMNS,
         form=form,

@@ -44,23 +44,23 @@ def ls(
     if reference:
         filters.setdefault("reference", []).append(reference)
     digests = digests or ".Digest" in form
-    found = session.client.get("/images/json", all=everything, digests=digests, filters=filters)
-    names = sorted((name for image in found for name in image_rows(image, digests)), key=lambda i: -i["Created"])
+    images = session.client.get("/images/json", all=everything, digests=digests, filters=filters)
+    rows = sorted((row for image in images for row in image_rows(image, digests)), key=lambda i: -i["Created"])
     if quiet:
-        names = list({image["Id"]: image for image in names}.values())
-    shown = ["Repository", "Tag", *(["Digest"] if digests else []), "ID", "CreatedSince", "Size"]
+        rows = list({image["Id"]: image for image in rows}.values())
+    visible = ["Repository", "Tag", *(["Digest"] if digests else []), "ID", "CreatedSince", "Size"]
     print_list(
-        names, image_list_columns(not no_trunc), shown, form=form, quiet="ID" if quiet else "", trunc=not no_trunc
+        rows, image_list_columns(not no_trunc), visible, form=form, quiet="ID" if quiet else "", trunc=not no_trunc
     )
 
 
 def image_rows(image: dict[str, Any], digests: bool = False) -> Iterator[dict[str, Any]]:
     """Yield one row per name of the image, with Repository, Tag and Digest set."""
-    found = {split_reference(name) for name in image.get("RepoTags") or [] if not name.startswith(_NONE)}
+    references = {split_reference(name) for name in image.get("RepoTags") or [] if not name.startswith(_NONE)}
     by_repository = dict(split_reference(name) for name in image.get("RepoDigests") or [])
-    if not found:
-        found = {(repository, _NONE) for repository in by_repository if repository != _NONE} or {(_NONE, _NONE)}
-    for repository, tag in sorted(found):
+    if not references:
+        references = {(repository, _NONE) for repository in by_repository if repository != _NONE} or {(_NONE, _NONE)}
+    for repository, tag in sorted(references):
         digest = by_repository.get(repository, _NONE) if digests else _NONE
         yield {**image, "Repository": repository, "Tag": tag, "Digest": digest}
 

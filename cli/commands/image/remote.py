@@ -74,9 +74,9 @@ def search(
 ) -> None:
     query = {"term": term, "limit": limit, "filters": filters}
     with session.client.stream("GET", "/images/search", query=query, headers=image_auth_headers(term)) as response:
-        found = response.json()
-    found.sort(key=lambda row: -row["star_count"])
-    print_list(found, _search_columns(not no_trunc), ["Name", "Description", "StarCount", "IsOfficial"], form=form)
+        results = response.json()
+    results.sort(key=lambda row: -row["star_count"])
+    print_list(results, _search_columns(not no_trunc), ["Name", "Description", "StarCount", "IsOfficial"], form=form)
 
 
 def _search_columns(trunc: bool) -> Columns:

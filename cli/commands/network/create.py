@@ -70,10 +70,10 @@ def _find_pool(pools: list[dict[str, Any]], value: str) -> dict[str, Any]:
     import ipaddress
 
     try:
-        wanted = ipaddress.ip_interface(value).network
+        network = ipaddress.ip_interface(value).network
         for pool in pools:
             subnet = ipaddress.ip_network(pool["Subnet"])
-            if subnet.version == wanted.version and wanted.subnet_of(subnet):  # type: ignore[arg-type]
+            if subnet.version == network.version and network.subnet_of(subnet):  # type: ignore[arg-type]
                 return pool
     except ValueError as error:
         raise ValueError(f"invalid address: {error}") from None

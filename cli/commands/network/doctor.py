@@ -28,25 +28,27 @@ NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
 @grammar.pass_session
 def doctor(session: Session, repair: bool, as_json: bool, names: tuple[str, ...]) -> None:
     """The exit code is 0 if nothing differs on any node, and 1 if something differs or a node does not answer."""
-    found = session.client.post(NETWORK_DOCTOR_PATH, {"Networks": [*names], "Repair": repair})
+    report = session.client.post(NETWORK_DOCTOR_PATH, {"Networks": [*names], "Repair": repair})
     if as_json:
-        print(json.dumps(found, indent=2, ensure_ascii=False))
+        print(json.dumps(report, indent=2, ensure_ascii=False))
     else:
-        print_escaped(format_network_report(found))
-    if found["unreachable"] or any(not one.get("repaired") for one in found["differences"]):
+        print_escaped(format_network_report(report))
+    if report["unreachable"] or any(not difference.get("repaired") for difference in report["differences"]):
         raise SilentExit(1)
 
 
-def format_network_report(found: dict[str, Any]) -> list[str]:
-    told = [_format_difference(one) for one in found["differences"]]
-    told += [f"{one['node']}: could not be asked: {one['reason']}" for one in found["unreachable"]]
-    count, nodes = len(found["differences"]), len(found["nodes"])
+def format_network_report(report: dict[str, Any]) -> list[str]:
+    lines = [_format_difference(entry) for entry in report["differences"]]
+    lines += [f"{entry['node']}: could not be asked: {entry['reason']}" for entry in report["unreachable"]]
+    count, nodes = len(report["differences"]), len(report["nodes"])
     where = f"on {nodes} node" + ("" if nodes == 1 else "s")
     if not count:
-        return [*told, f"No differences {where}."]
-    return [*told, f"{count} difference{'' if count == 1 else 's'} {where}."]
+        return [*lines, f"No differences {where}."]
+    return [*lines, f"{count} difference{'' if count == 1 else 's'} {where}."]
 
 
-def _format_difference(one: dict[str, Any]) -> str:
-    network = f"network {one['network']}: " if one.get("network") else ""
-    return f"{one['node']}: {network}{one['text']}" + (" (repaired)" if one.get("repaired") else "")
+def _format_difference(difference: dict[str, Any]) -> str:
+    network = f"network {difference['network']}: " if difference.get("network") else ""
+    return f"{difference['node']}: {network}{difference['text']}" + (
+        " (repaired)" if difference.get("repaired") else ""
+    )

@@ -28,10 +28,15 @@ from cli.show.units import short_id
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, filters: dict[str, list[str]], form: str, no_trunc: bool, quiet: bool) -> None:
-    found = sorted(session.client.get("/networks", filters=filters), key=lambda n: n["Name"])
-    shown = ["ID", "Name", "Driver", "Scope"]
+    networks = sorted(session.client.get("/networks", filters=filters), key=lambda n: n["Name"])
+    visible = ["ID", "Name", "Driver", "Scope"]
     print_list(
-        found, network_list_columns(not no_trunc), shown, form=form, quiet="ID" if quiet else "", trunc=not no_trunc
+        networks,
+        network_list_columns(not no_trunc),
+        visible,
+        form=form,
+        quiet="ID" if quiet else "",
+        trunc=not no_trunc,
     )
 
 

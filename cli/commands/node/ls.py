@@ -19,10 +19,10 @@ DEFAULT_COLUMNS = ["ID", "Hostname", "Status", "Availability", "ManagerStatus", 
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
-    found = sorted(session.client.get("/nodes", filters=filters), key=node_hostname)
-    own = "" if quiet else (session.client.get("/info").get("Swarm") or {}).get("NodeID", "")
-    shown = ["IDMark" if name == "ID" else name for name in DEFAULT_COLUMNS]
-    print_list(found, _columns(own), shown, form=form, quiet="ID" if quiet else "")
+    nodes = sorted(session.client.get("/nodes", filters=filters), key=node_hostname)
+    local_id = "" if quiet else (session.client.get("/info").get("Swarm") or {}).get("NodeID", "")
+    visible = ["IDMark" if name == "ID" else name for name in DEFAULT_COLUMNS]
+    print_list(nodes, _columns(local_id), visible, form=form, quiet="ID" if quiet else "")
 
 
 def node_hostname(node: dict[str, Any]) -> str:
@@ -34,15 +34,15 @@ def _manager_status(node: dict[str, Any]) -> str:
     return "Leader" if status.get("Leader") else str(status.get("Reachability", "")).capitalize()
 
 
-def _columns(own: str) -> Columns:
-    """Return the columns of a node list. `own` is the ID of the responding node, which is marked with an asterisk."""
+def _columns(local_id: str) -> Columns:
+    """Return the columns of a node list. `local_id` is the ID of the responding node, which is marked with an asterisk."""
     return {
         "ID": ("ID", lambda n: n["ID"]),
-        "IDMark": ("ID", lambda n: n["ID"] + (" *" if n["ID"] == own else "")),
+        "IDMark": ("ID", lambda n: n["ID"] + (" *" if n["ID"] == local_id else "")),
         "Hostname": ("HOSTNAME", node_hostname),
         "Status": ("STATUS", lambda n: n["Status"]["State"].capitalize()),
         "Availability": ("AVAILABILITY", lambda n: n["Spec"]["Availability"].capitalize()),
         "ManagerStatus": ("MANAGER STATUS", _manager_status),
         "EngineVersion": ("ENGINE VERSION", lambda n: (n["Description"].get("Engine") or {}).get("EngineVersion", "")),
-        "Self": ("SELF", lambda n: str(n["ID"] == own).lower()),
+        "Self": ("SELF", lambda n: str(n["ID"] == local_id).lower()),
     }

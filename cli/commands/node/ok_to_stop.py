@@ -26,19 +26,19 @@ def ok_to_stop(session: Session, node: str, form: str) -> None:
     """Looks at the managers' quorum, at services that run nowhere else or have their data only there, at containers outside of services
     that would not start again, and at the cluster's registry. The exit code is 0 if all goes on while the node is away, and 1 if
     something does not."""
-    wanted = local_node_id(session.client) if node == "self" else node
-    found = session.client.get(f"{object_path('shoal/v1/cluster/nodes', wanted)}/absence")
+    node_id = local_node_id(session.client) if node == "self" else node
+    report = session.client.get(f"{object_path('shoal/v1/cluster/nodes', node_id)}/absence")
     if form:
-        print_list(found["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
-    elif found["findings"]:
+        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
+    elif report["findings"]:
         print(
-            f"{escape_controls(found['node'])} should not stop now:",
-            *format_findings(found["findings"], colour=should_use_color()),
+            f"{escape_controls(report['node'])} should not stop now:",
+            *format_findings(report["findings"], colour=should_use_color()),
             sep="\n",
         )
     else:
-        print(f"{escape_controls(found['node'])} may stop now.")
-        if count := found["returning"]:
+        print(f"{escape_controls(report['node'])} may stop now.")
+        if count := report["returning"]:
             print(f"Containers outside of services that start again with it: {count}.")
-    if found["findings"]:
+    if report["findings"]:
         raise SilentExit(1)

@@ -29,12 +29,12 @@ COLUMNS: Columns = {
 def rebalance(session: Session, dry_run: bool, detach: bool, form: str) -> None:
     """A few at a time: each new task serves before the old one stops. Tasks with data on their node stay, and those with host ports."""
     client = session.client
-    found = client.get(BALANCE_PATH, plan=True)["Moves"]
-    if found or form:
-        print_list(found, COLUMNS, ["Task", "From", "To"], form=form)
+    moves = client.get(BALANCE_PATH, plan=True)["Moves"]
+    if moves or form:
+        print_list(moves, COLUMNS, ["Task", "From", "To"], form=form)
     else:
         print("All tasks are where they should be.")
-    if dry_run or not found:
+    if dry_run or not moves:
         return
     client.post(BALANCE_PATH, {"Now": True})
     while not detach and client.get(BALANCE_PATH)["UnderWay"]:

@@ -56,10 +56,10 @@ def update(
 
 
 def _update_node_spec(client: Client, name: str, change: Callable[[Spec], None]) -> None:
-    found = fetch_node(client, name)
-    spec = dict(found["Spec"])
+    node = fetch_node(client, name)
+    spec = dict(node["Spec"])
     change(spec)
-    client.post(object_path("nodes", found["ID"], "update"), spec, version=found["Version"]["Index"])
+    client.post(object_path("nodes", node["ID"], "update"), spec, version=node["Version"]["Index"])
 
 
 @command(usage="NODE [NODE...]")

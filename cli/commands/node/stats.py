@@ -41,32 +41,32 @@ def stats(session: Session, form: str) -> None:
     daemon's root folder, where images, volumes and containers are."""
     nodes = sorted(session.client.get("/nodes"), key=node_hostname)
     ready = {node["ID"] for node in nodes if node["Status"]["State"] == "ready"}
-    found = node_usage_rows(nodes, fetch_cluster_usage(session.client, NODES, ready))
-    print_list(found, _COLUMNS, DEFAULT_COLUMNS, form=form)
-    if silent := [node_hostname(row.node) for row in found if not row.cpu.whole]:
-        print(f"these nodes do not answer: {', '.join(silent)}", file=sys.stderr)
+    rows = node_usage_rows(nodes, fetch_cluster_usage(session.client, NODES, ready))
+    print_list(rows, _COLUMNS, DEFAULT_COLUMNS, form=form)
+    if unresponsive := [node_hostname(row.node) for row in rows if not row.cpu.whole]:
+        print(f"these nodes do not answer: {', '.join(unresponsive)}", file=sys.stderr)
 
 
-def node_usage_rows(nodes: list[dict[str, Any]], found: dict[str, dict[str, list[float]]]) -> list[NodeUsage]:
-    return [_node_usage(node, found["nodes"].get(node["ID"]), found["disks"].get(node["ID"])) for node in nodes]
+def node_usage_rows(nodes: list[dict[str, Any]], usage: dict[str, dict[str, list[float]]]) -> list[NodeUsage]:
+    return [_node_usage(node, usage["nodes"].get(node["ID"]), usage["disks"].get(node["ID"])) for node in nodes]
 
 
 def _node_usage(node: dict[str, Any], used: list[float] | None, disk: list[float] | None) -> NodeUsage:
-    has = node["Description"].get("Resources") or {}
+    total = node["Description"].get("Resources") or {}
     cpu, memory = (
-        (ResourceUsage(used[0], has.get("NanoCPUs", 0) / 1e9), ResourceUsage(used[1], has.get("MemoryBytes", 0)))
+        (ResourceUsage(used[0], total.get("NanoCPUs", 0) / 1e9), ResourceUsage(used[1], total.get("MemoryBytes", 0)))
         if used
         else (ResourceUsage(), ResourceUsage())
     )
     return NodeUsage(node, cpu, memory, ResourceUsage(disk[0], sum(disk)) if disk else ResourceUsage())
 
 
-def _format_percent(part: ResourceUsage) -> str:
-    return f"{100 * part.used / part.whole:.0f}%" if part.whole else "--"
+def _format_percent(usage: ResourceUsage) -> str:
+    return f"{100 * usage.used / usage.whole:.0f}%" if usage.whole else "--"
 
 
-def _format_sizes(part: ResourceUsage) -> str:
-    return f"{format_binary_size(int(part.used))} / {format_binary_size(int(part.whole))}" if part.whole else "--"
+def _format_sizes(usage: ResourceUsage) -> str:
+    return f"{format_binary_size(int(usage.used))} / {format_binary_size(int(usage.whole))}" if usage.whole else "--"
 
 
 _COLUMNS: Columns = {

@@ -53,7 +53,7 @@ def login(
     password = ""
     if not helper:
         username, password = prompt_credentials(username, password_stdin=password_stdin)
-    wish = {
+    request = {
         "Registry": server,
         "Username": username,
         "Password": password,
@@ -61,8 +61,8 @@ def login(
         "Env": collect_environment(env_file, env),
         "Shared": shared,
     }
-    made = session.client.post(f"/{_CREDENTIALS_PATH}", wish)
-    print(f"All nodes can pull images of services from {escape_controls(made['Registry'])}")
+    response = session.client.post(f"/{_CREDENTIALS_PATH}", request)
+    print(f"All nodes can pull images of services from {escape_controls(response['Registry'])}")
 
 
 COLUMNS: Columns = {
@@ -83,9 +83,9 @@ COLUMNS: Columns = {
 @grammar.pass_session
 def accounts(session: Session, form: str, quiet: bool) -> None:
     """The leader tries each of them every hour. STATUS says what came of it."""
-    shown = ["Registry", "Username", "Helper", "Shared", "UpdatedAt", "Status"]
+    visible = ["Registry", "Username", "Helper", "Shared", "UpdatedAt", "Status"]
     print_list(
-        session.client.get(f"/{_CREDENTIALS_PATH}"), COLUMNS, shown, form=form, quiet="Registry" if quiet else ""
+        session.client.get(f"/{_CREDENTIALS_PATH}"), COLUMNS, visible, form=form, quiet="Registry" if quiet else ""
     )
 
 

@@ -29,8 +29,8 @@ _REPOSITORY_COLUMNS: Columns = {
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
-    found = session.client.get(f"{_REGISTRY_PATH}/usage")["repositories"]
-    print_list(found, _REPOSITORY_COLUMNS, [*_REPOSITORY_COLUMNS], form=form, quiet="Name" if quiet else "")
+    rows = session.client.get(f"{_REGISTRY_PATH}/usage")["repositories"]
+    print_list(rows, _REPOSITORY_COLUMNS, [*_REPOSITORY_COLUMNS], form=form, quiet="Name" if quiet else "")
 
 
 def _tag_columns(*, trunc: bool) -> Columns:
@@ -55,8 +55,8 @@ def _tag_columns(*, trunc: bool) -> Columns:
 @grammar.pass_session
 def tags(session: Session, repository: str, form: str, no_trunc: bool, quiet: bool) -> None:
     columns = _tag_columns(trunc=not (no_trunc or form == "json"))
-    found = session.client.get(f"{_REGISTRY_PATH}/tags", repository=strip_registry_host(repository))
-    print_list(found, columns, [*columns], form=form, quiet="Tag" if quiet else "")
+    rows = session.client.get(f"{_REGISTRY_PATH}/tags", repository=strip_registry_host(repository))
+    print_list(rows, columns, [*columns], form=form, quiet="Tag" if quiet else "")
 
 
 @command(

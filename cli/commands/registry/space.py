@@ -56,9 +56,9 @@ def gc(session: Session, untagged: bool, grace: int, force: bool) -> None:
     """Without --grace, a push that is under way may lose blobs. Push again then."""
     what = "blobs that no manifest names" + (" and manifests that no tag, index or service uses" if untagged else "")
     confirm(force, f"This will remove all {what} from the cluster's registry.")
-    told = session.client.post(f"{_REGISTRY_PATH}/collect", {"grace": grace / 1e9, "untagged": untagged})
+    report = session.client.post(f"{_REGISTRY_PATH}/collect", {"grace": grace / 1e9, "untagged": untagged})
     print(
-        f"Removed {told['manifests']} manifests and {told['blobs']} blobs: {format_size(told['size'])} on each node that has them"
+        f"Removed {report['manifests']} manifests and {report['blobs']} blobs: {format_size(report['size'])} on each node that has them"
     )
 
 
@@ -69,5 +69,5 @@ def gc(session: Session, untagged: bool, grace: int, force: bool) -> None:
 def update(session: Session, copies: int | None, patience: int | None) -> None:
     if copies is None and patience is None:
         raise CliError("nothing to change: give --copies or --patience")
-    wait = None if patience is None else round(patience / 1e9)
-    session.client.post(f"{_REGISTRY_PATH}/configure", {"copies": copies, "patience": wait})
+    seconds = None if patience is None else round(patience / 1e9)
+    session.client.post(f"{_REGISTRY_PATH}/configure", {"copies": copies, "patience": seconds})

@@ -17,9 +17,9 @@ from cli.session import Session
 @name_argument("SERVICE")
 @grammar.pass_session
 def approve(session: Session, detach: bool, quiet: bool, name: str) -> None:
-    found = session.client.get(object_path("services", name))
+    service = session.client.get(object_path("services", name))
     session.client.post(
-        CLUSTER_PATH + object_path("services", found["ID"], "approve"), version=found["Version"]["Index"]
+        CLUSTER_PATH + object_path("services", service["ID"], "approve"), version=service["Version"]["Index"]
     )
     print(name, flush=True)
-    wait_for_service(session.client, found["ID"], detach=detach, quiet=quiet)
+    wait_for_service(session.client, service["ID"], detach=detach, quiet=quiet)

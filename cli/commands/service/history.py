@@ -24,8 +24,8 @@ DEFAULT_COLUMNS = ["Run", "Due", "Started", "Took", "State", "ExitCode", "Error"
 @name_argument("JOB")
 @pass_session
 def history(session: Session, form: str, name: str) -> None:
-    found = session.client.get(object_path("services", name))
-    print_list(list(reversed(job_runs(found))), COLUMNS, DEFAULT_COLUMNS, form=form)
+    service = session.client.get(object_path("services", name))
+    print_list(list(reversed(job_runs(service))), COLUMNS, DEFAULT_COLUMNS, form=form)
 
 
 def _format_run_duration(run: dict[str, Any]) -> str:

@@ -66,8 +66,13 @@ def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
     yield from _format_fields("", **{"Endpoint Mode": (endpoint.get("Spec") or {}).get("Mode")})
     for port in endpoint.get("Ports") or []:
         published = f"PublishedPort = {port.get('PublishedPort', 0)}"
-        way = "".join(f" {name} = {port[name]}" for name in ("Policy", "HealthPort", "ProxyProtocol") if port.get(name))
-        yield f"Ports: {published} Protocol = {port['Protocol']} TargetPort = {port['TargetPort']} PublishMode = {port['PublishMode']}{way}"
+        routing = "".join(
+            f" {name} = {port[name]}" for name in ("Policy", "HealthPort", "ProxyProtocol") if port.get(name)
+        )
+        yield (
+            f"Ports: {published} Protocol = {port['Protocol']} TargetPort = "
+            f"{port['TargetPort']} PublishMode = {port['PublishMode']}{routing}"
+        )
     for url in service.get("URLs") or ():
         yield f"Address:\t{url}"
 
@@ -91,12 +96,12 @@ def _autoscale_fields(service: dict[str, Any]) -> dict[str, Any]:
         return {}
     resources = service["Spec"]["TaskTemplate"].get("Resources") or {}
     lines = {"Tasks": f"{rule.get('Min', 1)} to {rule.get('Max', 1)}"}
-    for name, key, amount in (("CPU", "NanoCPUs", "one CPU"), ("Memory", "MemoryBytes", "")):
-        if share := rule.get(name):
-            lines[name] = f"{share}% of {_describe_baseline(resources, key) or amount}"
+    for name, key, fallback in (("CPU", "NanoCPUs", "one CPU"), ("Memory", "MemoryBytes", "")):
+        if percent := rule.get(name):
+            lines[name] = f"{percent}% of {_describe_baseline(resources, key) or fallback}"
     if rule.get("URL"):
-        what = f"{rule['Metric']} at {rule['URL']}" if rule.get("Metric") else rule["URL"]
-        lines["Number"] = f"{what}, {rule['PerTask']:g} for each task"
+        source = f"{rule['Metric']} at {rule['URL']}" if rule.get("Metric") else rule["URL"]
+        lines["Number"] = f"{source}, {rule['PerTask']:g} for each task"
     lines["Fewer After"] = duration_text(rule.get("DownAfter", 300 * 10**9))
     if "At" in last:
         lines["Last Change"] = f"{last['At']}, from {last.get('Before', 0)}: {last.get('Why', '')}"
@@ -157,8 +162,8 @@ def _rollout_fields(config: dict[str, Any]) -> dict[str, Any]:
 def _canary_fields(canary: dict[str, Any]) -> dict[str, Any]:
     if not canary:
         return {}
-    quiet = canary.get("Quiet", 0)
-    return {"Canary": canary["Tasks"], "Then": duration_text(quiet) if quiet else APPROVE}
+    bake_time = canary.get("Quiet", 0)
+    return {"Canary": canary["Tasks"], "Then": duration_text(bake_time) if bake_time else APPROVE}
 
 
 def _container_fields(spec: dict[str, Any]) -> dict[str, Any]:
@@ -181,8 +186,8 @@ def _container_fields(spec: dict[str, Any]) -> dict[str, Any]:
 def _resource_fields(resources: dict[str, Any]) -> dict[str, Any]:
     lines = {}
     for kind, key in (("Reservations", "Reservations"), ("Limits", "Limits")):
-        found = resources.get(key) or {}
-        cpu, memory = found.get("NanoCPUs"), found.get("MemoryBytes")
+        amounts = resources.get(key) or {}
+        cpu, memory = amounts.get("NanoCPUs"), amounts.get("MemoryBytes")
         parts = ([f"{cpu / 1e9:g} CPU"] if cpu else []) + ([f"{format_binary_size(memory)} memory"] if memory else [])
         lines[kind] = ", ".join(parts)
     return lines

@@ -36,23 +36,25 @@ def logs(session: Session, /, name: str, no_resolve: bool, raw: bool, **given: A
     pretty = not raw and not tty
     query = {key: given[key] for key in ("follow", "run", "since", "tail", "timestamps")}
     query |= {"stdout": True, "stderr": True, "details": pretty or given["details"]}
-    naming = LogPrefixer(NameResolver(session.client, not no_resolve), not given["no_task_ids"], not given["no_trunc"])
-    stream_logs(session.client, path, query, naming if pretty else None, details=given["details"], tty=tty)
+    prefixer = LogPrefixer(
+        NameResolver(session.client, not no_resolve), not given["no_task_ids"], not given["no_trunc"]
+    )
+    stream_logs(session.client, path, query, prefixer if pretty else None, details=given["details"], tty=tty)
 
 
 def _resolve_log_source(client: Client, name: str) -> tuple[str, bool]:
     """Return the logs path of a service or task, and whether it uses a TTY."""
     try:
-        found = client.get(object_path("services", name))
+        source = client.get(object_path("services", name))
     except ApiError as error:
         if error.status != 404:
             raise
         try:
-            found = client.get(object_path("tasks", name))
+            source = client.get(object_path("tasks", name))
         except ApiError:
             raise ApiError(404, f"no such task or service: {name}") from None
-        return object_path("tasks", found["ID"], "logs"), _has_tty(found["Spec"])
-    return object_path("services", found["ID"], "logs"), _has_tty(found["Spec"]["TaskTemplate"])
+        return object_path("tasks", source["ID"], "logs"), _has_tty(source["Spec"])
+    return object_path("services", source["ID"], "logs"), _has_tty(source["Spec"]["TaskTemplate"])
 
 
 def _has_tty(spec: dict[str, Any]) -> bool:

@@ -23,17 +23,16 @@ DEFAULT_COLUMNS = ["ID", "Name", "Mode", "Replicas", "Image", "Ports"]
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
-    found = session.client.get("/services", filters=filters, status=True)
-    print_services(found, form=form, quiet=quiet)
+    services = session.client.get("/services", filters=filters, status=True)
+    print_services(services, form=form, quiet=quiet)
 
 
-def print_services(found: list[dict[str, Any]], *, form: str, quiet: bool) -> None:
-    """Print a service list, sorted by name."""
-    found = sorted(found, key=lambda s: s["Spec"]["Name"])
+def print_services(services: list[dict[str, Any]], *, form: str, quiet: bool) -> None:
+    services = sorted(services, key=lambda s: s["Spec"]["Name"])
     completed = {"Replicas": ("REPLICAS", lambda s: format_replicas(s, whole=True))}
-    further = [name for name, is_there in OPTIONAL_COLUMNS.items() if any(map(is_there, found))]
-    shown = [*DEFAULT_COLUMNS, *further]
-    print_list(found, COLUMNS if form else {**COLUMNS, **completed}, shown, form=form, quiet="ID" if quiet else "")
+    optional = [name for name, has_value in OPTIONAL_COLUMNS.items() if any(map(has_value, services))]
+    visible = [*DEFAULT_COLUMNS, *optional]
+    print_list(services, COLUMNS if form else {**COLUMNS, **completed}, visible, form=form, quiet="ID" if quiet else "")
 
 
 def service_mode(service: dict[str, Any]) -> str:
@@ -62,8 +61,8 @@ def format_replicas(service: dict[str, Any], *, whole: bool = False) -> str:
         return f"{running}/{desired} (waits for approval)"
     if whole and health.get("Why", "").startswith("unhealthy"):
         return f"{running}/{desired} (unhealthy)"
-    most = ((service["Spec"].get("TaskTemplate") or {}).get("Placement") or {}).get("MaxReplicas")
-    return f"{running}/{desired}" + (f" (max {most} per node)" if most else "")
+    limit = ((service["Spec"].get("TaskTemplate") or {}).get("Placement") or {}).get("MaxReplicas")
+    return f"{running}/{desired}" + (f" (max {limit} per node)" if limit else "")
 
 
 def format_service_ports(service: dict[str, Any]) -> str:

@@ -26,12 +26,12 @@ Service = dict[str, Any]
 @names_argument("SERVICE")
 @grammar.pass_session
 def ps(session: Session, filters: dict[str, list[str]], names: tuple[str, ...], **shown: Any) -> None:
-    found, errors = _fetch_services(session.client, names)
-    if found:
-        tasks = session.client.get("/tasks", filters={**filters, "service": [service["ID"] for service in found]})
-        print_tasks(session.client, tasks, canary=_canary_task_ids(session.client, found), **shown)
+    services, errors = _fetch_services(session.client, names)
+    if services:
+        tasks = session.client.get("/tasks", filters={**filters, "service": [service["ID"] for service in services]})
+        print_tasks(session.client, tasks, canary=_canary_task_ids(session.client, services), **shown)
         if not (shown["quiet"] or shown["form"]):
-            print("".join(map(format_scaling_status, found)), end="", file=sys.stderr)
+            print("".join(map(format_scaling_status, services)), end="", file=sys.stderr)
     if errors:
         raise CliError("\n".join(errors))
 
@@ -39,29 +39,29 @@ def ps(session: Session, filters: dict[str, list[str]], names: tuple[str, ...], 
 def format_scaling_status(service: Service) -> str:
     """Return a line that explains the last autoscaling decision or error, or "" if there is none."""
     last, name = service.get("Scaling") or {}, service["Spec"]["Name"]
-    if trouble := last.get("Trouble"):
-        return f"{name}: not scaled: {trouble}\n"
+    if error := last.get("Trouble"):
+        return f"{name}: not scaled: {error}\n"
     if "At" not in last:
         return ""
-    number = service["Spec"]["Mode"]["Replicated"]["Replicas"]
-    return f"{name}: scaled from {last.get('Before', 0)} to {number} tasks {format_timestamp_age(last['At']).lower()}: {last['Why']}\n"
+    replicas = service["Spec"]["Mode"]["Replicated"]["Replicas"]
+    return f"{name}: scaled from {last.get('Before', 0)} to {replicas} tasks {format_timestamp_age(last['At']).lower()}: {last['Why']}\n"
 
 
 def _canary_task_ids(client: Client, services: list[Service]) -> set[str]:
     """Return the IDs of the canary tasks of pending updates."""
-    if not (waiting := [service["ID"] for service in services if service.get("Trial")]):
+    if not (pending := [service["ID"] for service in services if service.get("Trial")]):
         return set()
-    return {task["ID"] for task in client.get("/tasks", filters={"service": waiting, "_up-to-date": ["true"]})}
+    return {task["ID"] for task in client.get("/tasks", filters={"service": pending, "_up-to-date": ["true"]})}
 
 
 def _fetch_services(client: Client, names: tuple[str, ...]) -> tuple[list[Service], list[str]]:
     """Return (services found, error messages for the names that do not exist)."""
-    found, errors = [], []
+    services, errors = [], []
     for name in names:
         try:
-            found.append(client.get(object_path("services", name)))
+            services.append(client.get(object_path("services", name)))
         except ApiError as error:
             if error.status != 404:
                 raise
             errors.append(f"no such service: {name}")
-    return found, errors
+    return services, errors

@@ -17,7 +17,7 @@ from cli.session import Session
 @name_argument("SERVICE")
 @grammar.pass_session
 def rollback(session: Session, detach: bool, quiet: bool, name: str) -> None:
-    found = session.client.get(object_path("services", name))
-    service_id = update_service(session.client, found, found["Spec"], rollback=True)
+    service = session.client.get(object_path("services", name))
+    service_id = update_service(session.client, service, service["Spec"], rollback=True)
     print(name, flush=True)
     wait_for_service(session.client, service_id, detach=detach, quiet=quiet, rollback=True)

@@ -24,10 +24,10 @@ def run(session: Session, detach: bool, name: str, words: tuple[str, ...]) -> No
 
     Shows what it writes, and ends with its exit code.
     """
-    found = session.client.get(object_path("services", name))
-    asked = {"Args": list(words)} if words else {}
-    number = session.client.post(object_path("shoal/v1/cluster/services", found["ID"], "run"), asked)["Run"]
+    service = session.client.get(object_path("services", name))
+    body = {"Args": list(words)} if words else {}
+    number = session.client.post(object_path("shoal/v1/cluster/services", service["ID"], "run"), body)["Run"]
     if detach:
         print(number)
         return
-    raise SilentExit(follow_job_run(session.client, found["ID"], number))
+    raise SilentExit(follow_job_run(session.client, service["ID"], number))

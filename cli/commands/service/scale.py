@@ -22,9 +22,9 @@ from cli.session import Session
 @names_argument("SERVICE=REPLICAS")
 @grammar.pass_session
 def scale(session: Session, detach: bool, names: tuple[str, ...]) -> None:
-    wanted = dict(_parse_scale(text) for text in names)
+    targets = dict(_parse_scale(text) for text in names)
     errors, scaled = [], []
-    for name, replicas in wanted.items():
+    for name, replicas in targets.items():
         try:
             scaled.append(_scale_service(session.client, name, replicas))
             print(f"{name} scaled to {replicas}", flush=True)
@@ -44,6 +44,6 @@ def _parse_scale(text: str) -> tuple[str, int]:
 
 
 def _scale_service(client: Client, name: str, replicas: int) -> str:
-    found = client.get(object_path("services", name))
-    set_scale(found["Spec"], replicas)
-    return update_service(client, found, found["Spec"])
+    service = client.get(object_path("services", name))
+    set_scale(service["Spec"], replicas)
+    return update_service(client, service, service["Spec"])

@@ -46,9 +46,9 @@ def update(
     session: Session, /, detach: bool, quiet: bool, rollback: bool, with_registry_auth: bool, name: str, **_: object
 ) -> None:
     client = session.client
-    found = client.get(object_path("services", name))
-    spec = found["Spec"] if rollback else _build_updated_spec(client, found["Spec"])
-    service_id = update_service(client, found, spec, rollback=rollback, with_account=with_registry_auth)
+    service = client.get(object_path("services", name))
+    spec = service["Spec"] if rollback else _build_updated_spec(client, service["Spec"])
+    service_id = update_service(client, service, spec, rollback=rollback, with_account=with_registry_auth)
     print(name, flush=True)
     wait_for_service(client, service_id, detach=detach, quiet=quiet, rollback=rollback)
 
@@ -74,13 +74,13 @@ def update_service(
     client: Client, found: dict[str, Any], spec: dict[str, Any], *, rollback: bool = False, with_account: bool = False
 ) -> str:
     """Replace a service's spec and return its ID. The request fails if the service has changed since `found` was read."""
-    answer = client.post(
+    response = client.post(
         object_path("services", found["ID"], "update"),
         spec,
         service_auth_headers(spec) if with_account else {},
         version=found["Version"]["Index"],
         rollback="previous" if rollback else None,
     )
-    for warning in (answer or {}).get("Warnings") or []:
+    for warning in (response or {}).get("Warnings") or []:
         grammar.echo(f"WARNING: {warning}", err=True)
     return str(found["ID"])

@@ -74,19 +74,20 @@ def deploy(
     client, compose = session.client, _apply_profiles(_load_compose(files))
     with reporting_compose_errors(file=compose):
         check_stack_name(name)
-        project, held = normalize_project(compose), read_contents(compose)
+        project, contents = normalize_project(compose), read_contents(compose)
     images = {key: str(service.get("image") or "") for key, service in project["services"].items()}
     if resolve_image == "changed":
-        before = {
-            there["Spec"]["Name"]: there["Spec"]["Labels"].get(IMAGE_LABEL) for there in _stack_services(client, name)
+        deployed = {
+            existing["Spec"]["Name"]: existing["Spec"]["Labels"].get(IMAGE_LABEL)
+            for existing in _stack_services(client, name)
         }
-        settled = [key for key, image in images.items() if before.get(f"{name}_{key}") == image]
+        skip_resolve = [key for key, image in images.items() if deployed.get(f"{name}_{key}") == image]
     else:
-        settled = [*images] if resolve_image == "never" else []
+        skip_resolve = [*images] if resolve_image == "never" else []
     body = encode_deployment(
         project,
-        held,
-        Images={key: {} for key in settled},
+        contents,
+        Images={key: {} for key in skip_resolve},
         Accounts={} if with_registry_auth else dict.fromkeys(images, ""),
         Only=[] if prune else [*images],
         KeepNetworks=True,
@@ -101,31 +102,31 @@ def deploy(
 
 def _apply_profiles(compose: Compose) -> Compose:
     with reporting_compose_errors(file=compose):
-        compose, left_out = apply_profiles(compose, os.environ.get("COMPOSE_PROFILES", ""))
-    for service in left_out:
+        compose, excluded = apply_profiles(compose, os.environ.get("COMPOSE_PROFILES", ""))
+    for service in excluded:
         print(f"Leaving out service {service}: none of its profiles is in COMPOSE_PROFILES", flush=True)
     return compose
 
 
 def _stack_services(client: Client, stack: str) -> list[Service]:
-    found: list[Service] = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
-    return found
+    services: list[Service] = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
+    return services
 
 
 def _report_steps(plan: Plan, present: list[Service]) -> list[Service]:
     """Print the applied steps in Docker's wording, which scripts parse. Return the services that the file defines."""
-    services, found = {f"service {service['Spec']['Name']}": service for service in present}, []
+    services, defined = {f"service {service['Spec']['Name']}": service for service in present}, []
     for step in plan["Steps"]:
-        what = f"{step['Kind']} {step['Name']}"
+        label = f"{step['Kind']} {step['Name']}"
         if step["Kind"] == "volume":
             continue
         if step["Action"] in _ACTION_VERBS:
-            print(f"{_ACTION_VERBS[step['Action']]} {what}", flush=True)
-        elif what in services:
-            print(f"Updating {what} (id: {services[what]['ID']})", flush=True)
-        if what in services and step["Action"] != "remove":
-            found.append(services[what])
-    return found
+            print(f"{_ACTION_VERBS[step['Action']]} {label}", flush=True)
+        elif label in services:
+            print(f"Updating {label} (id: {services[label]['ID']})", flush=True)
+        if label in services and step["Action"] != "remove":
+            defined.append(services[label])
+    return defined
 
 
 @command()
@@ -134,8 +135,8 @@ def _report_steps(plan: Plan, present: list[Service]) -> list[Service]:
 def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
     import yaml
 
-    found = _load_compose(files, variables=not skip_interpolation)
-    sections: Any = {name: section for name, section in found.sections.items() if section}
+    compose = _load_compose(files, variables=not skip_interpolation)
+    sections: Any = {name: section for name, section in compose.sections.items() if section}
     if not skip_interpolation:
         sections = escape_dollars(coerce_types(sections))  # so that deploying the output does not interpolate again
     print(yaml.safe_dump(sections, sort_keys=False, allow_unicode=True), end="")
@@ -150,4 +151,4 @@ def _compose_paths(files: tuple[str, ...]) -> list[str]:
     """Expand the -c options, each of which is a file or a comma-separated list of files."""
     if not files:
         raise grammar.UsageError("name a compose file by -c FILE")
-    return [path for given in files for path in ([given] if os.path.exists(given) else given.split(",")) if path]
+    return [path for value in files for path in ([value] if os.path.exists(value) else value.split(",")) if path]

@@ -61,15 +61,15 @@ def follow(
         print(f"Stack {stop} follows no repository any more")
         return
     name = stack_name(project, repository)
-    wanted = {"URL": repository, "Branch": branch, "Path": path, "Every": every, "Secret": secret}
+    request = {"URL": repository, "Branch": branch, "Path": path, "Every": every, "Secret": secret}
     headers = {"X-Registry-Config": encode_auth_header(_require_credentials(registries))} if registries else {}
-    session.client.post(stack_path(name, "follow"), wanted, headers)
+    session.client.post(stack_path(name, "follow"), request, headers)
     print(f"Stack {name} follows the repository: `shoal stack history {name}` shows what was deployed")
 
 
 def _require_credentials(registries: Sequence[str]) -> dict[str, RegistryAuth]:
-    kept = CredentialStore()
-    found = {server: kept.get(server) for server in (registry_server(f"{name}/") for name in registries)}
-    if lacking := [server for server, account in found.items() if not account]:
-        raise CliError(f"there is no account for {lacking[0]} here: log in by `shoal login`")
-    return found
+    store = CredentialStore()
+    auths = {server: store.get(server) for server in (registry_server(f"{name}/") for name in registries)}
+    if missing := [server for server, auth in auths.items() if not auth]:
+        raise CliError(f"there is no account for {missing[0]} here: log in by `shoal login`")
+    return auths

@@ -37,11 +37,11 @@ def logs(session: Session, /, name: str, **query: Any) -> None:
     print_service_logs(session.client, ServiceMatch(services, name), {"stdout": True, "stderr": True, **query})
 
 
-def print_service_logs(client: Client, meant: ServiceMatch, query: dict[str, Any]) -> None:
+def print_service_logs(client: Client, match: ServiceMatch, query: dict[str, Any]) -> None:
     """Print the logs of a service or stack. `query` takes the same parameters as container logs."""
-    path = stack_path(meant.stack, "logs") if meant.stack else object_path("services", meant.services[0]["ID"], "logs")
-    template = meant.services[0]["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
-    tty = not meant.stack and bool(template.get("TTY"))
+    path = stack_path(match.stack, "logs") if match.stack else object_path("services", match.services[0]["ID"], "logs")
+    template = match.services[0]["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
+    tty = not match.stack and bool(template.get("TTY"))
     details = bool(query.get("details"))
-    naming = None if tty else ComposeLogPrefixer(client, meant.services)
-    stream_logs(client, path, {**query, "details": details or not tty}, naming, details=details, tty=tty)
+    prefixer = None if tty else ComposeLogPrefixer(client, match.services)
+    stream_logs(client, path, {**query, "details": details or not tty}, prefixer, details=details, tty=tty)

@@ -35,8 +35,8 @@ _COLUMNS: Columns = {
 @list_format_option
 @grammar.pass_session
 def ls(session: Session, form: str) -> None:
-    found = session.client.get("/services", filters={"label": [STACK_LABEL]})
-    counts = Counter(service["Spec"]["Labels"][STACK_LABEL] for service in found)
+    all_services = session.client.get("/services", filters={"label": [STACK_LABEL]})
+    counts = Counter(service["Spec"]["Labels"][STACK_LABEL] for service in all_services)
     rows = [{"Name": stack, "Services": count} for stack, count in sorted(counts.items())]
     print_list(rows, _COLUMNS, ["Name", "Services"], form=form)
 
@@ -52,10 +52,10 @@ def _with_stack_filter(filters: dict[str, list[str]], stack: str) -> dict[str, l
 @name_argument("STACK")
 @grammar.pass_session
 def services(session: Session, filters: dict[str, list[str]], form: str, quiet: bool, name: str) -> None:
-    found = session.client.get("/services", filters=_with_stack_filter(filters, name), status=True)
-    if not found:
+    matches = session.client.get("/services", filters=_with_stack_filter(filters, name), status=True)
+    if not matches:
         raise CliError(f"nothing found in stack: {name}")
-    print_services(found, form=form, quiet=quiet)
+    print_services(matches, form=form, quiet=quiet)
 
 
 @command(usage="STACK")
@@ -64,10 +64,10 @@ def services(session: Session, filters: dict[str, list[str]], form: str, quiet: 
 @name_argument("STACK")
 @grammar.pass_session
 def ps(session: Session, filters: dict[str, list[str]], name: str, **shown: Any) -> None:
-    found = session.client.get("/tasks", filters=_with_stack_filter(filters, name))
-    if not found:
+    tasks = session.client.get("/tasks", filters=_with_stack_filter(filters, name))
+    if not tasks:
         raise CliError(f"nothing found in stack: {name}")
-    print_tasks(session.client, found, **shown)
+    print_tasks(session.client, tasks, **shown)
 
 
 @command(usage="STACK [STACK...]")

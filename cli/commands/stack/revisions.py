@@ -38,12 +38,12 @@ _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 def history(session: Session, form: str, name: str) -> None:
     """The last ten are kept, the newest first. Of a stack that follows a git repository, it also says why a commit was not deployed."""
     stack = session.client.get(stack_path(name))
-    found = stack["Revisions"] if "Follow" in stack else _require_revisions(stack)
-    print_list([*reversed(found)], _COLUMNS, [*_COLUMNS], form=form)
+    revisions = stack["Revisions"] if "Follow" in stack else _require_revisions(stack)
+    print_list([*reversed(revisions)], _COLUMNS, [*_COLUMNS], form=form)
     if follow := stack.get("Follow"):
         grammar.echo(escape_controls(f"Follows {follow['Path']} of {follow['URL']}"), err=True)
-    if trouble := stack.get("Trouble"):
-        grammar.echo(escape_multiline(f"Not deployed, and tried again later: {trouble}"), err=True)
+    if error := stack.get("Trouble"):
+        grammar.echo(escape_multiline(f"Not deployed, and tried again later: {error}"), err=True)
 
 
 @command(usage="STACK", examples=["shoal stack rollback shop", "shoal stack rollback --to 4 --dry-run shop"])
@@ -69,22 +69,22 @@ def rollback(session: Session, to: int | None, dry_run: bool, detach: bool, name
 @grammar.pass_session
 def diff(session: Session, name: str, old: int, new: int | None) -> None:
     """Without a second revision, with the present one."""
-    found = {revision["Number"]: revision for revision in _require_revisions(session.client.get(stack_path(name)))}
-    new = max(found) if new is None else new
+    revisions = {revision["Number"]: revision for revision in _require_revisions(session.client.get(stack_path(name)))}
+    new = max(revisions) if new is None else new
     for number in (old, new):
-        if number not in found:
-            raise CliError(f"stack {name} has no revision {number}: kept are {', '.join(map(str, found))}")
-    before, after = (_revision_lines(found[number]) for number in (old, new))
+        if number not in revisions:
+            raise CliError(f"stack {name} has no revision {number}: kept are {', '.join(map(str, revisions))}")
+    before, after = (_revision_lines(revisions[number]) for number in (old, new))
     for line in difflib.unified_diff(before, after, f"revision {old}", f"revision {new}", lineterm=""):
-        colour = _DIFF_COLORS.get(line[:1], "") if should_use_color() else ""
-        print(colorize(escape_controls(line), colour))
+        color = _DIFF_COLORS.get(line[:1], "") if should_use_color() else ""
+        print(colorize(escape_controls(line), color))
 
 
 def _require_revisions(stack: dict[str, Any]) -> list[Revision]:
-    found: list[Revision] = stack["Revisions"]
-    if not found:
+    revisions: list[Revision] = stack["Revisions"]
+    if not revisions:
         raise CliError(f"stack {stack['Name']} has no revisions: deploys by `docker` make none")
-    return found
+    return revisions
 
 
 def _revision_lines(revision: Revision) -> list[str]:
@@ -95,7 +95,7 @@ def _revision_lines(revision: Revision) -> list[str]:
     for key, image in (revision.get("Images") or {}).items():
         service = project["services"][key]
         project["services"][key] = {**service, "image": f"{service['image']}@{image['Digest']}"}
-    for place, mark in (revision.get("Contents") or {}).items():
-        section, _, key = place.partition(".")
-        project[section][key] = {**project[section][key], "content": f"<{mark[:12]}>"}
+    for path, digest in (revision.get("Contents") or {}).items():
+        section, _, key = path.partition(".")
+        project[section][key] = {**project[section][key], "content": f"<{digest[:12]}>"}
     return str(yaml.safe_dump(project, allow_unicode=True)).splitlines()

@@ -84,8 +84,8 @@ def up(
             _compute_plan(node, project, find_built_images(node, project) if no_build else None), as_json=as_json
         )
         return
-    files = _create_watch_session(client, project, builds=not no_build) if develop else None
-    lines, begun = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
+    watcher = _create_watch_session(client, project, builds=not no_build) if develop else None
+    lines, started_at = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
     built = find_built_images(node, project) if no_build else build_project_images(node, project, lines)
     plan = send_deployment(node, project, {**build_deployment(node, project, built), "RenewVolumes": renew})
     print_plan_notes(plan)
@@ -98,17 +98,17 @@ def up(
             print_service_addresses(node, project.name, changed, every=True)
         return
     try:
-        if files:
+        if watcher:
             print_service_addresses(node, project.name, changed)
-            StackLogs(client, project.name, begun).follow_in_background(DeploymentMonitor(client, plan))
-            files.run(plan)
+            StackLogs(client, project.name, started_at).follow_in_background(DeploymentMonitor(client, plan))
+            watcher.run(plan)
             return
-        alone = wait or as_json
-        watch = wait_for_stack(client, plan, lines, limit=wait_timeout, strict=alone)
+        wait_only = wait or as_json
+        monitor = wait_for_stack(client, plan, lines, limit=wait_timeout, strict=wait_only)
         if not as_json:
             print_service_addresses(node, project.name, changed)
-        if not alone:
-            StackLogs(client, project.name, begun).follow(watch)
+        if not wait_only:
+            StackLogs(client, project.name, started_at).follow(monitor)
     except KeyboardInterrupt:
         lines.finish()
         if rm:
@@ -131,9 +131,9 @@ def wait_for_stack(
 
     With `strict`, raise CliError if one fails. Otherwise monitor new tasks only briefly, because their logs are shown next.
     """
-    watch = DeploymentMonitor(client, plan) if strict else DeploymentMonitor(client, plan, calm=SHORT_MONITOR_PERIOD)
-    watch.wait_until_converged(lines, limit=limit, strict=strict)
-    return watch
+    monitor = DeploymentMonitor(client, plan) if strict else DeploymentMonitor(client, plan, calm=SHORT_MONITOR_PERIOD)
+    monitor.wait_until_converged(lines, limit=limit, strict=strict)
+    return monitor
 
 
 @command(
@@ -146,9 +146,9 @@ def wait_for_stack(
 @grammar.pass_session
 def plan(session: Session, as_json: bool, **given: Any) -> None:
     """Nothing is changed, and nothing is built. Exit code 2: something would change."""
-    found = _compute_plan(DeployNode(session.client), find_project(project_options_from(given)))
-    _print_plan(found, as_json=as_json)
-    if found["Changed"]:
+    result = _compute_plan(DeployNode(session.client), find_project(project_options_from(given)))
+    _print_plan(result, as_json=as_json)
+    if result["Changed"]:
         raise SilentExit(EXIT_CHANGES_PENDING)
 
 
@@ -171,13 +171,13 @@ def _compute_plan(node: DeployNode, project: Project, built: dict[str, tuple[str
     """Return a dry-run plan. Unless `built` is given, services with `build` keep their current image, since the next one is unknown."""
     unknown = built is None
     built = deployed_images(node, project) if built is None else built
-    found = send_deployment(node, project, build_deployment(node, project, built), dry_run=True)
+    result = send_deployment(node, project, build_deployment(node, project, built), dry_run=True)
     if built and unknown:
-        found["Notes"] = [
-            *(found.get("Notes") or []),
+        result["Notes"] = [
+            *(result.get("Notes") or []),
             f"Not built, so compared without a new image: {', '.join(built)}",
         ]
-    return found
+    return result
 
 
 def _print_plan(plan: Plan, *, as_json: bool) -> None:

@@ -29,16 +29,16 @@ def watch(session: Session, no_up: bool, prune: bool, quiet: bool, **given: Any)
     """Build and deploy the services, as `shoal up` does, then do what develop.watch in the file says when files change. Ctrl-C leaves the
     stack running."""
     project, client = find_project(project_options_from(given)), session.client
-    with WatchSession(client, project, quiet=quiet, prune=prune) as files:
+    with WatchSession(client, project, quiet=quiet, prune=prune) as watcher:
         plan = None
         if not no_up:
             lines = StatusLines(project.only or project.compose["services"], quiet=quiet)
             node = DeployNode(client)
             built = build_project_images(node, project, lines)
-            files.record_build(built)
+            watcher.record_build(built)
             plan = send_deployment(node, project, build_deployment(node, project, built))
             print_plan_notes(plan)
         try:
-            files.run(plan)
+            watcher.run(plan)
         except KeyboardInterrupt:
             raise SilentExit(EXIT_INTERRUPTED) from None

@@ -76,9 +76,9 @@ def _wait_for_rotation(session: Session, quiet: bool) -> None:
     try:
         with StatusArea(sys.stderr, quiet=quiet) as area:
             while True:
-                now = rotation_progress(session.client.get("/swarm"), session.client.get("/nodes"))
-                area.update(now.lines)
-                if now.over:
+                progress = rotation_progress(session.client.get("/swarm"), session.client.get("/nodes"))
+                area.update(progress.lines)
+                if progress.over:
                     return
                 time.sleep(POLL_INTERVAL)
     except KeyboardInterrupt:
@@ -101,32 +101,34 @@ class RotationProgress(NamedTuple):
 
     @property
     def lines(self) -> list[str]:
-        shown = [
+        lines = [
             f"desired root digest: sha256:{self.digest}",
             f"  rotated TLS certificates: {self.certified}/{self.nodes} nodes",
             f"  rotated CA certificates: {self.trusting}/{self.nodes} nodes",
         ]
         if self.late:
-            what = "bring them back (`shoal swarm unlock` where they are locked), or remove them by `shoal node rm`"
-            shown.append(f"  away: {', '.join(self.late)}: {what}")
-        return shown
+            hint = "bring them back (`shoal swarm unlock` where they are locked), or remove them by `shoal node rm`"
+            lines.append(f"  away: {', '.join(self.late)}: {hint}")
+        return lines
 
 
 def rotation_progress(swarm: Json, nodes: Sequence[Json]) -> RotationProgress:
-    wanted = swarm["TLSInfo"]
-    told = [(node, node.get("Description", {}).get("TLSInfo") or {}) for node in nodes]
-    certified = [node for node, info in told if info.get("CertIssuerPublicKey") == wanted.get("CertIssuerPublicKey")]
-    trusting = [node for node, info in told if info.get("TrustRoot") == wanted["TrustRoot"]]
+    desired = swarm["TLSInfo"]
+    reported = [(node, node.get("Description", {}).get("TLSInfo") or {}) for node in nodes]
+    certified = [
+        node for node, info in reported if info.get("CertIssuerPublicKey") == desired.get("CertIssuerPublicKey")
+    ]
+    trusting = [node for node, info in reported if info.get("TrustRoot") == desired["TrustRoot"]]
     done = [node for node in certified if node in trusting]
-    away = [node for node in nodes if node not in done and _is_unreachable(node)]
-    busy = bool(swarm.get("RootRotationInProgress"))
+    unreachable = [node for node in nodes if node not in done and _is_unreachable(node)]
+    rotating = bool(swarm.get("RootRotationInProgress"))
     return RotationProgress(
-        digest=hashlib.sha256(wanted["TrustRoot"].encode()).hexdigest(),
+        digest=hashlib.sha256(desired["TrustRoot"].encode()).hexdigest(),
         nodes=len(nodes),
         certified=len(certified),
         trusting=len(trusting),
-        late=tuple(node.get("Description", {}).get("Hostname") or node["ID"] for node in away),
-        over=not busy and len(done) + len(away) == len(nodes),
+        late=tuple(node.get("Description", {}).get("Hostname") or node["ID"] for node in unreachable),
+        over=not rotating and len(done) + len(unreachable) == len(nodes),
     )
 
 

@@ -85,13 +85,13 @@ def rotate_key(session: Session) -> None:
             "Error: this manager runs an earlier version, which does not change the cluster's key: upgrade it"
         )
     update_swarm(session, {}, rotateClusterKey=True)
-    begun, told = time.monotonic(), ""
+    started_at, last_text = time.monotonic(), ""
     while (swarm := session.client.get("/swarm"))["KeyRotationInProgress"]:
-        late, passed = swarm.get("KeyRotationAwaits") or [], time.monotonic() - begun
-        text = f"waiting for {', '.join(late)} to take the new key"
-        if passed > WAIT_HINT_DELAY:
+        pending, elapsed = swarm.get("KeyRotationAwaits") or [], time.monotonic() - started_at
+        text = f"waiting for {', '.join(pending)} to take the new key"
+        if elapsed > WAIT_HINT_DELAY:
             text += ": one that is locked needs `shoal swarm unlock`, one of an earlier release an upgrade"
-        if late and passed > WAIT_NOTICE_DELAY and text != told:
-            told = text
+        if pending and elapsed > WAIT_NOTICE_DELAY and text != last_text:
+            last_text = text
             print(text, file=sys.stderr)
         time.sleep(POLL_INTERVAL)

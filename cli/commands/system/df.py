@@ -56,13 +56,13 @@ def summarize_disk_usage(usage: dict[str, Any]) -> list[dict[str, Any]]:
     ]
 
 
-def _summarize_kind(kind: str, items: list[Any], active: Any, measure: Any) -> dict[str, Any]:
-    free = sum(measure(item) for item in items if not active(item))
-    return _summary_row(kind, items, sum(bool(active(i)) for i in items), sum(measure(i) for i in items), free)
+def _summarize_kind(kind: str, items: list[Any], is_active: Any, size_of: Any) -> dict[str, Any]:
+    free = sum(size_of(item) for item in items if not is_active(item))
+    return _summary_row(kind, items, sum(bool(is_active(i)) for i in items), sum(size_of(i) for i in items), free)
 
 
-def _summary_row(kind: str, items: list[Any], active: int, whole: int, free: int) -> dict[str, Any]:
-    return {"Type": kind, "Total": len(items), "Active": active, "Size": whole, "Reclaimable": free}
+def _summary_row(kind: str, items: list[Any], active: int, total: int, free: int) -> dict[str, Any]:
+    return {"Type": kind, "Total": len(items), "Active": active, "Size": total, "Reclaimable": free}
 
 
 def _writable_layer_size(container: dict[str, Any]) -> int:
@@ -73,17 +73,17 @@ def _volume_usage(volume: dict[str, Any], name: str) -> int:
     return max(int((volume.get("UsageData") or {}).get(name, 0)), 0)
 
 
-def _format_reclaimable(whole: int, free: int) -> str:
-    return f"{format_size(free)} ({100 * free // whole}%)" if whole else format_size(free)
+def _format_reclaimable(total: int, free: int) -> str:
+    return f"{format_size(free)} ({100 * free // total}%)" if total else format_size(free)
 
 
 def _print_verbose(usage: dict[str, Any]) -> None:
-    images = [named for image in usage.get("Images") or [] for named in image_rows(image)]
+    images = [row for image in usage.get("Images") or [] for row in image_rows(image)]
     print("Images space usage:\n")
-    shown = ["Repository", "Tag", "ID", "CreatedSince", "Size", "SharedSize", "Containers"]
-    print_list(images, image_columns(True), shown)
+    visible = ["Repository", "Tag", "ID", "CreatedSince", "Size", "SharedSize", "Containers"]
+    print_list(images, image_columns(True), visible)
     print("\nContainers space usage:\n")
-    shown = ["ID", "Image", "Command", "LocalVolumes", "Size", "RunningFor", "Status", "Names"]
-    print_list(usage.get("Containers") or [], container_columns(True), shown)
+    visible = ["ID", "Image", "Command", "LocalVolumes", "Size", "RunningFor", "Status", "Names"]
+    print_list(usage.get("Containers") or [], container_columns(True), visible)
     print("\nLocal Volumes space usage:\n")
     print_list(usage.get("Volumes") or [], VOLUME_COLUMNS, ["Name", "Links", "Size"])

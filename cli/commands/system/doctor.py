@@ -41,40 +41,43 @@ def doctor(session: Session, repair: bool, form: str) -> None:
     """Looks at time, disks, memory, firewalls, ports, programs, versions, certificates, managers, control groups, kernels, networks,
     services, web addresses and the registry. The worst comes first, each with the next step. The exit code is 1 if there is an error,
     and 0 otherwise, also with warnings and with what could not be looked at."""
-    found = session.client.post(CHECKUP_PATH, {"Repair": repair})
+    report = session.client.post(CHECKUP_PATH, {"Repair": repair})
     if form:
-        print_list(found["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
+        print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     else:
-        print(*format_doctor_report(found, colour=should_use_color()), sep="\n")
-    if any(one["level"] == "error" for one in found["findings"]):
+        print(*format_doctor_report(report, colour=should_use_color()), sep="\n")
+    if any(finding["level"] == "error" for finding in report["findings"]):
         raise SilentExit(1)
 
 
-def format_doctor_report(found: dict[str, Any], *, colour: bool = False) -> Iterator[str]:
-    same = _group_findings(found["findings"])
-    yield from format_findings(found["findings"], colour=colour)
-    count = len(found["nodes"])
-    where = f"{count} node{'' if count == 1 else 's'}"
-    levels = [level for level, _, _ in same]
+def format_doctor_report(report: dict[str, Any], *, colour: bool = False) -> Iterator[str]:
+    groups = _group_findings(report["findings"])
+    yield from format_findings(report["findings"], colour=colour)
+    count = len(report["nodes"])
+    scope = f"{count} node{'' if count == 1 else 's'}"
+    levels = [level for level, _, _ in groups]
     counts = [_format_count(levels.count(level), level) for level in _LEVEL_COLORS if level in levels]
-    yield f"Looked at {where}: {', '.join(counts) or 'all is well'}."
+    yield f"Looked at {scope}: {', '.join(counts) or 'all is well'}."
 
 
 def format_findings(findings: list[dict[str, Any]], *, colour: bool = False) -> Iterator[str]:
     """Yield each finding with its suggested next step. Identical findings from several nodes are merged."""
-    for (word, text, step), nodes in _group_findings(findings).items():
-        level = word.ljust(_LEVEL_WIDTH)
-        yield f"{colorize(level, _LEVEL_COLORS.get(word, '')) if colour else level}  {escape_controls(_format_node_prefix(nodes) + text)}"
+    for (level_name, text, step), nodes in _group_findings(findings).items():
+        level = level_name.ljust(_LEVEL_WIDTH)
+        yield (
+            f"{colorize(level, _LEVEL_COLORS.get(level_name, '')) if colour else level} "
+            f" {escape_controls(_format_node_prefix(nodes) + text)}"
+        )
         if step:
             yield f"{'':{_LEVEL_WIDTH}}  → {escape_controls(step)}"
 
 
 def _group_findings(findings: list[dict[str, Any]]) -> dict[tuple[str, str, str], list[str]]:
     """Map each (level, text, next step) to the nodes that reported it."""
-    same: dict[tuple[str, str, str], list[str]] = {}
-    for one in findings:
-        same.setdefault((one["level"], one["text"], one["next"]), []).append(one["node"])
-    return same
+    groups: dict[tuple[str, str, str], list[str]] = {}
+    for finding in findings:
+        groups.setdefault((finding["level"], finding["text"], finding["next"]), []).append(finding["node"])
+    return groups
 
 
 def _format_node_prefix(nodes: list[str]) -> str:
@@ -82,5 +85,5 @@ def _format_node_prefix(nodes: list[str]) -> str:
     return f"{', '.join(nodes[:_MAX_LISTED_NODES])}{more}: " if nodes[0] else ""
 
 
-def _format_count(number: int, level: str) -> str:
-    return f"{number} {level}" + ("s" if number > 1 and level in ("error", "warning") else "")
+def _format_count(count: int, level: str) -> str:
+    return f"{count} {level}" + ("s" if count > 1 and level in ("error", "warning") else "")

@@ -35,11 +35,11 @@ AUDIT_PATH = "/shoal/v1/cluster/audit"
 def events(
     session: Session, filters: dict[str, list[str]], form: str, since: str | None, until: str | None, audit: bool
 ) -> None:
-    show = _choose_formatter(form, format_audit_record if audit else format_event)
+    formatter = _choose_formatter(form, format_audit_record if audit else format_event)
     query = {"since": since, "until": until, "filters": filters}
     with session.client.stream("GET", AUDIT_PATH if audit else "/events", query=query) as response:
         for event in response.iter_json():
-            print(show(event), flush=True)
+            print(formatter(event), flush=True)
 
 
 def _choose_formatter(form: str, plain: Callable[[dict[str, Any]], str]) -> Any:
@@ -62,20 +62,22 @@ def format_event(event: dict[str, Any]) -> str:
 
 def format_audit_record(change: dict[str, Any]) -> str:
     """Format an audit record as one line: time, user, origin and the changed objects."""
-    moment = datetime.fromisoformat(change["Time"]).astimezone().isoformat(timespec="milliseconds")
-    done = [_format_object_change(one) for one in change["Objects"]]
+    timestamp = datetime.fromisoformat(change["Time"]).astimezone().isoformat(timespec="milliseconds")
+    parts = [_format_object_change(obj) for obj in change["Objects"]]
     if change["More"]:
-        done.append(f"and {change['More']} more")
-    return escape_controls(f"{moment} {change['User'] or '-'}@{change['Address'] or change['Node']} {', '.join(done)}")
+        parts.append(f"and {change['More']} more")
+    return escape_controls(
+        f"{timestamp} {change['User'] or '-'}@{change['Address'] or change['Node']} {', '.join(parts)}"
+    )
 
 
-def _format_object_change(one: dict[str, Any]) -> str:
-    text = f"{one['Action']} {one['Kind']} {one['Name'] or one['ID']}"
-    return f"{text} ({', '.join(one['Fields'])})" if one["Fields"] else text
+def _format_object_change(change: dict[str, Any]) -> str:
+    text = f"{change['Action']} {change['Kind']} {change['Name'] or change['ID']}"
+    return f"{text} ({', '.join(change['Fields'])})" if change["Fields"] else text
 
 
 def _format_event_time(event: dict[str, Any]) -> str:
-    whole, rest = divmod(event.get("timeNano") or event.get("time", 0) * 10**9, 10**9)
-    local = datetime.fromtimestamp(whole).astimezone()
+    seconds, nanos = divmod(event.get("timeNano") or event.get("time", 0) * 10**9, 10**9)
+    local = datetime.fromtimestamp(seconds).astimezone()
     zone = local.strftime("%z")
-    return f"{local.strftime('%Y-%m-%dT%H:%M:%S')}.{rest:09d}{zone[:3]}:{zone[3:]}"
+    return f"{local.strftime('%Y-%m-%dT%H:%M:%S')}.{nanos:09d}{zone[:3]}:{zone[3:]}"

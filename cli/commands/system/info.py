@@ -18,45 +18,45 @@ from common.version import VERSION
 @format_option
 @grammar.pass_session
 def info(session: Session, form: str) -> None:
-    found = session.client.get("/info")
+    system = session.client.get("/info")
     if form:
-        print_object(found, form)
+        print_object(system, form)
         return
     print(f"Client:\n Version: {VERSION}\n Host: {session.endpoint.url}\n\nServer:")
-    for name, value in info_fields(found):
+    for name, value in info_fields(system):
         print(escape_controls(f" {name}: {value}".rstrip()))
-    for warning in found.get("Warnings") or []:
+    for warning in system.get("Warnings") or []:
         grammar.echo(f"WARNING: {warning}", err=True)
 
 
-def info_fields(found: dict[str, Any]) -> list[tuple[str, Any]]:
+def info_fields(system: dict[str, Any]) -> list[tuple[str, Any]]:
     """Return (label, value) pairs for a GET /info response. A leading space nests a label under the one above."""
     return [
-        ("Containers", found.get("Containers", 0)),
-        (" Running", found.get("ContainersRunning", 0)),
-        (" Paused", found.get("ContainersPaused", 0)),
-        (" Stopped", found.get("ContainersStopped", 0)),
-        ("Images", found.get("Images", 0)),
-        ("Server Version", found.get("ServerVersion", "")),
-        ("Storage Driver", found.get("Driver", "")),
-        ("Logging Driver", found.get("LoggingDriver", "")),
-        ("Cgroup Driver", found.get("CgroupDriver", "")),
-        ("Cgroup Version", found.get("CgroupVersion", "")),
-        *[(f"{kind} Plugins", " ".join(names)) for kind, names in (found.get("Plugins") or {}).items() if names],
-        *_swarm_fields(found.get("Swarm") or {}),
-        ("Runtimes", " ".join(found.get("Runtimes") or {})),
-        ("Default Runtime", found.get("DefaultRuntime", "")),
-        ("Security Options", " ".join(found.get("SecurityOptions") or [])),
-        ("Kernel Version", found.get("KernelVersion", "")),
-        ("Operating System", found.get("OperatingSystem", "")),
-        ("OSType", found.get("OSType", "")),
-        ("Architecture", found.get("Architecture", "")),
-        ("CPUs", found.get("NCPU", 0)),
-        ("Total Memory", format_binary_size(found.get("MemTotal", 0))),
-        ("Name", found.get("Name", "")),
-        ("ID", found.get("ID", "")),
-        ("Root Dir", found.get("DockerRootDir", "")),
-        *[("Label", label) for label in found.get("Labels") or []],
+        ("Containers", system.get("Containers", 0)),
+        (" Running", system.get("ContainersRunning", 0)),
+        (" Paused", system.get("ContainersPaused", 0)),
+        (" Stopped", system.get("ContainersStopped", 0)),
+        ("Images", system.get("Images", 0)),
+        ("Server Version", system.get("ServerVersion", "")),
+        ("Storage Driver", system.get("Driver", "")),
+        ("Logging Driver", system.get("LoggingDriver", "")),
+        ("Cgroup Driver", system.get("CgroupDriver", "")),
+        ("Cgroup Version", system.get("CgroupVersion", "")),
+        *[(f"{kind} Plugins", " ".join(names)) for kind, names in (system.get("Plugins") or {}).items() if names],
+        *_swarm_fields(system.get("Swarm") or {}),
+        ("Runtimes", " ".join(system.get("Runtimes") or {})),
+        ("Default Runtime", system.get("DefaultRuntime", "")),
+        ("Security Options", " ".join(system.get("SecurityOptions") or [])),
+        ("Kernel Version", system.get("KernelVersion", "")),
+        ("Operating System", system.get("OperatingSystem", "")),
+        ("OSType", system.get("OSType", "")),
+        ("Architecture", system.get("Architecture", "")),
+        ("CPUs", system.get("NCPU", 0)),
+        ("Total Memory", format_binary_size(system.get("MemTotal", 0))),
+        ("Name", system.get("Name", "")),
+        ("ID", system.get("ID", "")),
+        ("Root Dir", system.get("DockerRootDir", "")),
+        *[("Label", label) for label in system.get("Labels") or []],
     ]
 
 

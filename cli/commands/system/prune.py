@@ -28,8 +28,8 @@ def prune(session: Session, everything: bool, filters: dict[str, list[str]], for
     confirm(force, _confirmation_text(everything, volumes))
     reclaimed = 0
     for title, path, query in _prune_requests(everything, volumes, filters):
-        every = "1" if everything and title == "Caches" else None
-        report = session.client.post(path, filters=query, all=every)
+        all_flag = "1" if everything and title == "Caches" else None
+        report = session.client.post(path, filters=query, all=all_flag)
         reclaimed += report.get("SpaceReclaimed") or 0
         _print_removed(title, report)
     print(f"Total reclaimed space: {format_size(reclaimed)}")

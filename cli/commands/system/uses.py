@@ -68,60 +68,61 @@ def who_uses(session: Session, thing: str, kind: str | None, form: str, quiet: b
     """Shows the services and the containers outside of services that have it, and changes nothing. Stopped ones count, too, except for
     ports."""
     info = session.client.get("/info")
-    found = {one: [*_find_consumers(session.client, one, thing, info["Name"])] for one in _candidate_kinds(kind, thing)}
-    known = [one for one, users in found.items() if users or _resource_exists(session.client, one, thing)]
-    if not known:
+    by_kind = {k: [*_find_consumers(session.client, k, thing, info["Name"])] for k in _candidate_kinds(kind, thing)}
+    kinds = [k for k, users in by_kind.items() if users or _resource_exists(session.client, k, thing)]
+    if not kinds:
         raise ApiError(404, f"no such {kind or 'thing'}: {thing}")
-    users = sorted(user for one in known for user in found[one])
+    users = sorted(user for k in kinds for user in by_kind[k])
     if users or form or quiet:
         print_list(users, _COLUMNS, [*_COLUMNS], form=form, quiet="Name" if quiet else "")
     else:
-        print(f"Nothing uses {' or '.join(known)} {escape_controls(thing)}.")
-    if any(_KINDS[one].containers for one in known) and (info.get("Swarm") or {}).get("Nodes", 1) > 1:
+        print(f"Nothing uses {' or '.join(kinds)} {escape_controls(thing)}.")
+    if any(_KINDS[k].containers for k in kinds) and (info.get("Swarm") or {}).get("Nodes", 1) > 1:
         print(_INCOMPLETE_SEARCH_NOTE, file=sys.stderr)
 
 
-def _candidate_kinds(kind: str | None, thing: str) -> list[str]:
-    """Return the kinds that `thing` may refer to. A port is written as "80", "80/udp" or "8000-8010"."""
+def _candidate_kinds(kind: str | None, name: str) -> list[str]:
+    """Return the kinds that `name` may refer to. A port is written as "80", "80/udp" or "8000-8010"."""
     if kind:
         return [kind]
-    is_port = thing.partition("/")[0].replace("-", "").isdecimal()
-    return ["port"] if is_port else [one for one in _KINDS if one != "port"]
+    is_port = name.partition("/")[0].replace("-", "").isdecimal()
+    return ["port"] if is_port else [k for k in _KINDS if k != "port"]
 
 
-def _find_consumers(client: Client, kind: str, thing: str, here: str) -> Iterator[ResourceConsumer]:
-    """Yield the services and standalone containers that use a resource. `here` is the name of the queried node."""
-    wanted = {_KINDS[kind].filter: [thing]}
-    used = f"{kind} {thing}"
-    for service in _list_or_empty(client, "/services", filters=wanted):
+def _find_consumers(client: Client, kind: str, name: str, node_name: str) -> Iterator[ResourceConsumer]:
+    """Yield the services and standalone containers that use a resource. `node_name` is the name of the queried node."""
+    filters = {_KINDS[kind].filter: [name]}
+    used = f"{kind} {name}"
+    for service in _list_or_empty(client, "/services", filters=filters):
         yield ResourceConsumer(used, "service", service["Spec"]["Name"])
     if _KINDS[kind].containers:
-        query = {"all": True, "filters": {**wanted, "is-task": ["false"]}}
-        own = [{"Node": here, **container} for container in _list_or_empty(client, "/containers/json", **query)]
-        known = {
-            container["Id"]: container for container in (*_list_or_empty(client, "/shoal/v1/containers", **query), *own)
+        query = {"all": True, "filters": {**filters, "is-task": ["false"]}}
+        local = [{"Node": node_name, **container} for container in _list_or_empty(client, "/containers/json", **query)]
+        by_id = {
+            container["Id"]: container
+            for container in (*_list_or_empty(client, "/shoal/v1/containers", **query), *local)
         }
-        for container in known.values():
+        for container in by_id.values():
             yield ResourceConsumer(used, "container", container["Names"][0].removeprefix("/"), container["Node"])
 
 
 def _list_or_empty(client: Client, path: str, **query: Any) -> list[dict[str, Any]]:
     """List objects. Return [] if the node is not in a cluster or not a manager, or if the daemon is Docker's."""
     try:
-        found = client.get(path, **query)
+        response = client.get(path, **query)
     except ApiError as error:
         if error.status in (404, 406, 503):
             return []
         raise
-    return list(found["Containers"] if isinstance(found, dict) else found)
+    return list(response["Containers"] if isinstance(response, dict) else response)
 
 
-def _resource_exists(client: Client, kind: str, thing: str) -> bool:
+def _resource_exists(client: Client, kind: str, name: str) -> bool:
     path = _KINDS[kind].there
     if path is None:
         return True
     try:
-        client.get(path(thing))
+        client.get(path(name))
     except ApiError:
         return False
     return True

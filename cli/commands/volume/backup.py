@@ -35,11 +35,11 @@ def read_key_field(file: str) -> dict[str, str]:
     return {"Key": read_input_text(file, "the key")} if file else {}
 
 
-def _post_with_progress(session: Session, what: str, request: dict[str, Any], *, quiet: bool = False) -> None:
+def _post_with_progress(session: Session, action: str, request: dict[str, Any], *, quiet: bool = False) -> None:
     from cli.api.fastjson import encode
 
     with session.client.stream(
-        "POST", f"{VOLUMES_PATH}/{what}", body=encode(request), kind="application/json"
+        "POST", f"{VOLUMES_PATH}/{action}", body=encode(request), kind="application/json"
     ) as response:
         print_progress_messages(response.iter_json(), quiet=quiet)
 
@@ -87,12 +87,12 @@ DEFAULT_COLUMNS = ("ID", "Volume", "Hostname", "Time", "Age")
 @grammar.argument("volume", required=False, default="", metavar="[VOLUME]")
 @grammar.pass_session
 def snapshots(session: Session, target: str, volume: str, form: str, on: str, key_file: str, quiet: bool) -> None:
-    found = session.client.post(
+    rows = session.client.post(
         f"{VOLUMES_PATH}/snapshots", {"Target": target, "Volume": volume, "On": on, **read_key_field(key_file)}
     )
     names = NameResolver(session.client)
     columns: Columns = {**COLUMNS, "Hostname": ("NODE", lambda s: escape_controls(names.node_name(s["Node"])))}
-    print_list(found, columns, DEFAULT_COLUMNS, form=form, quiet="ID" if quiet else "")
+    print_list(rows, columns, DEFAULT_COLUMNS, form=form, quiet="ID" if quiet else "")
 
 
 def _resolve_node_id(session: Session, name: str) -> str:

@@ -49,19 +49,19 @@ def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool, 
     if cluster:
         if filters:
             raise grammar.UsageError("--filter is for the volumes of one node: leave out --cluster")
-        everywhere = session.client.get(f"/{CLUSTER_VOLUMES_PATH}")
-        shown = [
+        rows = session.client.get(f"/{CLUSTER_VOLUMES_PATH}")
+        visible = [
             name
             for name in CLUSTER_COLUMNS
-            if name in _REQUIRED_COLUMNS or any(CLUSTER_COLUMNS[name][1](v) for v in everywhere)
+            if name in _REQUIRED_COLUMNS or any(CLUSTER_COLUMNS[name][1](v) for v in rows)
         ]
-        print_list(everywhere, CLUSTER_COLUMNS, shown, form=form, quiet="Name" if quiet else "")
+        print_list(rows, CLUSTER_COLUMNS, visible, form=form, quiet="Name" if quiet else "")
         return
-    answer = session.client.get("/volumes", filters=filters)
-    for warning in answer.get("Warnings") or []:
+    response = session.client.get("/volumes", filters=filters)
+    for warning in response.get("Warnings") or []:
         grammar.echo(f"WARNING: {warning}", err=True)
-    found = sorted(answer.get("Volumes") or [], key=lambda v: v["Name"])
-    print_list(found, COLUMNS, ["Driver", "Name"], form=form, quiet="Name" if quiet else "")
+    volumes = sorted(response.get("Volumes") or [], key=lambda v: v["Name"])
+    print_list(volumes, COLUMNS, ["Driver", "Name"], form=form, quiet="Name" if quiet else "")
 
 
 def _usage_value(volume: dict[str, dict[str, int]], name: str) -> int:
@@ -85,14 +85,14 @@ def _backup_status(volume: dict[str, Any]) -> Iterator[str]:
     """Yield the backup status, such as "6 hours ago" and the progress of a running backup."""
     if volume.get("BackedUp"):
         yield format_timestamp_age(volume["BackedUp"])
-    if now := volume.get("Saving"):
-        yield f"now {now['Percent']} % (began {format_timestamp_age(now['Since'])})"
+    if running := volume.get("Saving"):
+        yield f"now {running['Percent']} % (began {format_timestamp_age(running['Since'])})"
 
 
-def _format_replica(copy: dict[str, str]) -> str:
+def _format_replica(replica: dict[str, str]) -> str:
     """Format a replica's status, such as "node2 (40 seconds ago)"."""
-    state = [] if copy["State"] == "ready" else [copy["State"]]
-    return f"{copy['Node']} ({', '.join([*state, format_timestamp_age(copy['Taken']) if copy['Taken'] else 'on its way'])})"
+    state = [] if replica["State"] == "ready" else [replica["State"]]
+    return f"{replica['Node']} ({', '.join([*state, format_timestamp_age(replica['Taken']) if replica['Taken'] else 'on its way'])})"
 
 
 def _volume_notes(volume: dict[str, Any]) -> Iterator[str]:
@@ -100,7 +100,7 @@ def _volume_notes(volume: dict[str, Any]) -> Iterator[str]:
     if volume.get("Moving"):
         yield f"moves to {volume['Moving']}"
     yield from (
-        f"data of an earlier home is on {aside['Node']}: {aside['Name']}" for aside in volume.get("Aside") or ()
+        f"data of an earlier home is on {stale['Node']}: {stale['Name']}" for stale in volume.get("Aside") or ()
     )
     yield from filter(None, (volume.get("Note"), volume.get("Trouble")))
 

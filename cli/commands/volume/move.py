@@ -30,11 +30,11 @@ def move(session: Session, name: str, node: str, detach: bool) -> None:
     session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "move"), {"Node": node})
     if detach:
         return
-    told = ""
+    last_phase = ""
     while (volume := _find_volume(session, name)).get("Moving"):
-        if (now := _describe_move_phase(volume)) != told:
-            told = now
-            print(told)
+        if (phase := _describe_move_phase(volume)) != last_phase:
+            last_phase = phase
+            print(last_phase)
         time.sleep(POLL_INTERVAL)
     if volume.get("Note"):
         raise CliError(volume["Note"])
@@ -42,12 +42,12 @@ def move(session: Session, name: str, node: str, detach: bool) -> None:
 
 
 def _find_volume(session: Session, name: str) -> dict[str, Any]:
-    found = (volume for volume in session.client.get(f"/{CLUSTER_VOLUMES_PATH}") if volume["Name"] == name)
-    return next(found, {"Home": "no node any more"})
+    matches = (volume for volume in session.client.get(f"/{CLUSTER_VOLUMES_PATH}") if volume["Name"] == name)
+    return next(matches, {"Home": "no node any more"})
 
 
 def _describe_move_phase(volume: dict[str, Any]) -> str:
     if volume["Closed"]:
         return f"its services wait for the rest to come to {volume['Moving']}"
-    trouble = f" ({volume['Trouble']})" if volume["Trouble"] else ""
-    return f"it is copied to {volume['Moving']}, while its services run{trouble}"
+    error = f" ({volume['Trouble']})" if volume["Trouble"] else ""
+    return f"it is copied to {volume['Moving']}, while its services run{error}"

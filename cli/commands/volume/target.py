@@ -35,18 +35,18 @@ def add(
 ) -> None:
     """For all nodes of the cluster. It makes the repository, unless there is one, and shows its key this once."""
     variables = collect_environment(env_file, env)
-    made = session.client.post(
+    response = session.client.post(
         f"{VOLUMES_PATH}/targets",
         {"Name": name, "Repository": repository, "Env": variables, **read_key_field(key_file)},
     )
-    if made["Warning"]:
-        grammar.echo(f"WARNING: this node cannot use the target yet: {made['Warning']}", err=True)
-    if made["Key"]:
+    if response["Warning"]:
+        grammar.echo(f"WARNING: this node cannot use the target yet: {response['Warning']}", err=True)
+    if response["Key"]:
         grammar.echo(
             "The repository's key follows. Keep it outside of the cluster: without it, nobody can read the backups.",
             err=True,
         )
-        print(made["Key"])
+        print(response["Key"])
 
 
 COLUMNS: Columns = {

@@ -41,13 +41,13 @@ def new_root(config: CAConfig, vault: Vault) -> RootCA:
     """
     from manager.auth.ca.roots import generate_root, validate_root
 
-    brought = config.signing_ca_cert or next((ca.ca_cert for ca in config.external_cas if ca.ca_cert), "")
-    if not brought:
+    supplied = config.signing_ca_cert or next((ca.ca_cert for ca in config.external_cas if ca.ca_cert), "")
+    if not supplied:
         if config.signing_ca_key or config.external_cas:
             raise InvalidArgument("the root's certificate is missing: give it too, by --ca-cert or cacert=FILE")
         certificate, key = generate_root()
         return seal_root(certificate, key, vault)
-    certificate = validate_root(brought, config.signing_ca_key)
+    certificate = validate_root(supplied, config.signing_ca_key)
     if config.signing_ca_key:
         return seal_root(certificate, config.signing_ca_key, vault)
     if not external_cas_for_root(config, certificate):
@@ -71,8 +71,8 @@ def storable_ca_config(config: CAConfig, root: RootCA) -> CAConfig:
 
     External CAs without a root certificate are assigned `root`.
     """
-    told = [replace(ca, ca_cert=ca.ca_cert or root.certificate) for ca in config.external_cas]
-    return replace(config, signing_ca_cert="", signing_ca_key="", external_cas=told)
+    external = [replace(ca, ca_cert=ca.ca_cert or root.certificate) for ca in config.external_cas]
+    return replace(config, signing_ca_cert="", signing_ca_key="", external_cas=external)
 
 
 def external_cas_for_root(config: CAConfig, root: str) -> list[ExternalCA]:
@@ -80,9 +80,9 @@ def external_cas_for_root(config: CAConfig, root: str) -> list[ExternalCA]:
     return [ca for ca in config.external_cas if is_same_certificate(ca.ca_cert or root, root)]
 
 
-def is_same_certificate(one: str, other: str) -> bool:
+def is_same_certificate(first: str, second: str) -> bool:
     """Return whether two PEM bundles start with the same certificate. Raises InvalidArgument."""
-    return parse_pem_bundle(one)[0] == parse_pem_bundle(other)[0]
+    return parse_pem_bundle(first)[0] == parse_pem_bundle(second)[0]
 
 
 def issuing_root(cluster: Cluster) -> RootCA:
@@ -97,46 +97,49 @@ def issuing_root(cluster: Cluster) -> RootCA:
 
 def build_tls_info(trust: str, issuer: RootCA) -> TLSInfo:
     """Build the TLSInfo from the PEM roots that nodes must trust and the root that issues their certificates."""
-    read = Certificate.from_pem(issuer.certificate)
+    parsed = Certificate.from_pem(issuer.certificate)
     return TLSInfo(
         trust_root=trust,
-        cert_issuer_subject=base64.b64encode(read.subject).decode(),
-        cert_issuer_public_key=base64.b64encode(read.public_key).decode(),
+        cert_issuer_subject=base64.b64encode(parsed.subject).decode(),
+        cert_issuer_public_key=base64.b64encode(parsed.public_key).decode(),
     )
 
 
 async def issue_certificate(
-    cluster: Cluster, vault: Vault, csr: str, node: Peer, life: timedelta | None = None, names: Sequence[str] = ()
+    cluster: Cluster, vault: Vault, csr: str, node: Peer, lifetime: timedelta | None = None, names: Sequence[str] = ()
 ) -> str:
     """Issue a certificate for `node` and return its PEM chain. Raises InvalidArgument or Unavailable.
 
-    `life` overrides the node certificate lifetime, but an external CA ignores it. `names` are additional subject alternative
+    `lifetime` overrides the node certificate lifetime, but an external CA ignores it. `names` are additional subject alternative
     names.
     """
     root, config = issuing_root(cluster), cluster.spec.ca_config
-    if remote := external_cas_for_root(config, root.certificate):
+    if external := external_cas_for_root(config, root.certificate):
         from manager.auth.ca.external import sign_with_external_ca
 
-        return await sign_with_external_ca(remote, root.certificate, csr, node, names) + root.cross_signed
+        return await sign_with_external_ca(external, root.certificate, csr, node, names) + root.cross_signed
     if not root.sealed_key:
         raise Unavailable(
             "no external CA signs by this cluster's root certificate: give one by `swarm update --external-ca`"
         )
     from manager.auth.ca.certificates import sign_csr
 
-    usual = timedelta(microseconds=(config.node_cert_expiry or CAConfig().node_cert_expiry) * 1_000_000 // SECOND)
-    return sign_csr(csr, node, life or usual, root.certificate, unseal_root_key(root, vault), names) + root.cross_signed
+    default = timedelta(microseconds=(config.node_cert_expiry or CAConfig().node_cert_expiry) * 1_000_000 // SECOND)
+    return (
+        sign_csr(csr, node, lifetime or default, root.certificate, unseal_root_key(root, vault), names)
+        + root.cross_signed
+    )
 
 
 async def probe_external_ca(cluster: Cluster, vault: Vault) -> None:
     """Verify that the external CA that the cluster is about to depend on can sign. Raises Unavailable."""
     root = cluster.root_rotation.root if cluster.root_rotation else issuing_root(cluster)
-    remote = external_cas_for_root(cluster.spec.ca_config, root.certificate)
-    if remote:
+    external = external_cas_for_root(cluster.spec.ca_config, root.certificate)
+    if external:
         from manager.auth.ca.external import sign_with_external_ca
 
         await sign_with_external_ca(
-            remote, root.certificate, generate_key_and_csr()[1], Peer("probe", "worker", cluster.id)
+            external, root.certificate, generate_key_and_csr()[1], Peer("probe", "worker", cluster.id)
         )
 
 

@@ -82,18 +82,22 @@ class PeerAuthorizer:
     async def run(self) -> None:
         async for event in self._store.watch():
             changed = {change.object.id for change in event.changes if _may_revoke_access(change)}
-            for one in list(self._open_requests.values()):
-                if one.peer.node_id in changed and self._denial_reason(one.peer, one.path) and one.request.transport:
-                    one.request.transport.abort()
+            for entry in list(self._open_requests.values()):
+                if (
+                    entry.peer.node_id in changed
+                    and self._denial_reason(entry.peer, entry.path)
+                    and entry.request.transport
+                ):
+                    entry.request.transport.abort()
 
     async def _authorize(self, peer: Peer, path: str) -> None:
         """Raise Forbidden if the peer may not use the path, or Unavailable if this manager cannot determine that."""
         if self._denial_reason(peer, path) is None:
             return
         await self._store.barrier()
-        refusal = self._denial_reason(peer, path)
-        if refusal is not None:
-            raise Forbidden(refusal, ("node", peer.node_id))
+        reason = self._denial_reason(peer, path)
+        if reason is not None:
+            raise Forbidden(reason, ("node", peer.node_id))
 
     def _denial_reason(self, peer: Peer, path: str) -> str | None:
         """Return the reason to deny the peer according to the local view, or None."""

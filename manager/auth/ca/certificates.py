@@ -37,19 +37,19 @@ _ROLE_PREFIX = "shoal-"  # precedes the role in the OU and in hostnames
 _SUBJECT_OIDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME)
 
 
-def sign_csr(csr: str, node: Peer, life: timedelta, root: str, key: str, names: Sequence[str] = ()) -> str:
-    """Sign a certificate for the CSR's key, valid for `life` or until `root` expires. Raises InvalidArgument.
+def sign_csr(csr: str, node: Peer, lifetime: timedelta, root: str, key: str, names: Sequence[str] = ()) -> str:
+    """Sign a certificate for the CSR's key, valid for `lifetime` or until `root` expires. Raises InvalidArgument.
 
     `names` are additional DNS names or IP addresses.
     """
-    authority, now = load_certificate(root), datetime.now(UTC)
-    begin = max(now - BACKDATE, authority.not_valid_before_utc)
-    end = min(now + life, authority.not_valid_after_utc)
+    ca, now = load_certificate(root), datetime.now(UTC)
+    not_before = max(now - BACKDATE, ca.not_valid_before_utc)
+    not_after = min(now + lifetime, ca.not_valid_after_utc)
     usage = x509.ExtendedKeyUsage(_KEY_USAGE_BY_ROLE.get(node.role, [_SERVER, _CLIENT]))
-    alternatives = x509.SubjectAlternativeName([_general_name(name) for name in (*host_names(node), *names)])
-    builder = certificate_builder(_subject(node), csr_key(csr), (begin, end), issuer=authority)
+    alt_names = x509.SubjectAlternativeName([_general_name(name) for name in (*host_names(node), *names)])
+    builder = certificate_builder(_subject(node), csr_key(csr), (not_before, not_after), issuer=ca)
     return sign_certificate(
-        builder.add_extension(usage, critical=False).add_extension(alternatives, critical=False), load_private_key(key)
+        builder.add_extension(usage, critical=False).add_extension(alt_names, critical=False), load_private_key(key)
     )
 
 
@@ -101,37 +101,37 @@ def allows_server_auth(chain: str) -> bool:
 def has_exact_names(chain: str, names: Iterable[str]) -> bool:
     """Return whether the leaf certificate's subject alternative names are exactly `names`."""
     try:
-        found = load_certificate(chain).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        alt_names = load_certificate(chain).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         return False
-    return {str(name.value).lower() for name in found} == {str(_general_name(name).value).lower() for name in names}
+    return {str(name.value).lower() for name in alt_names} == {str(_general_name(name).value).lower() for name in names}
 
 
 def is_usable_leaf(chain: str) -> bool:
     """Return whether the leaf certificate is unexpired and is not a CA."""
-    found = load_certificate(chain)
-    return found.not_valid_after_utc > datetime.now(UTC) and not is_ca(found)
+    leaf = load_certificate(chain)
+    return leaf.not_valid_after_utc > datetime.now(UTC) and not is_ca(leaf)
 
 
 def certificate_identity(chain: str) -> Peer:
     """Return the identity in the leaf certificate's subject, as a TLS handshake reads it but unverified. Raises InvalidArgument."""
     subject = load_certificate(chain).subject
-    texts = [[str(part.value) for part in subject.get_attributes_for_oid(kind)] or [""] for kind in _SUBJECT_OIDS]
-    return Peer(texts[0][-1], texts[1][-1].removeprefix(_ROLE_PREFIX), texts[2][-1])
+    values = [[str(part.value) for part in subject.get_attributes_for_oid(oid)] or [""] for oid in _SUBJECT_OIDS]
+    return Peer(values[0][-1], values[1][-1].removeprefix(_ROLE_PREFIX), values[2][-1])
 
 
 def check_chain(chain: str, roots: str) -> None:
     """Verify that the leaf certificate chains to one of `roots`, ignoring validity periods. Raises Forbidden or InvalidArgument."""
-    present, *above = load_certificates(chain)
+    current, *intermediates = load_certificates(chain)
     trusted = load_certificates(roots)
-    while not any(is_issued_by(present, root) for root in trusted):
-        step = next((other for other in above if is_issued_by(present, other)), None)
-        if step is None:
+    while not any(is_issued_by(current, root) for root in trusted):
+        issuer = next((other for other in intermediates if is_issued_by(current, other)), None)
+        if issuer is None:
             raise Forbidden("the certificate does not come from this cluster's root")
-        above.remove(step)
-        present = step
+        intermediates.remove(issuer)
+        current = issuer
 
 
 def _subject(node: Peer) -> x509.Name:
-    texts = (node.node_id, role_unit_name(node.role), node.cluster_id)
-    return x509.Name([x509.NameAttribute(kind, text) for kind, text in zip(_SUBJECT_OIDS, texts, strict=True)])
+    values = (node.node_id, role_unit_name(node.role), node.cluster_id)
+    return x509.Name([x509.NameAttribute(oid, text) for oid, text in zip(_SUBJECT_OIDS, values, strict=True)])

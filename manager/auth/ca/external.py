@@ -38,19 +38,19 @@ class _SignResponse(msgspec.Struct):
 
 
 async def sign_with_external_ca(
-    authorities: Sequence[ExternalCA], root: str, csr: str, node: Peer, names: Sequence[str] = ()
+    cas: Sequence[ExternalCA], root: str, csr: str, node: Peer, names: Sequence[str] = ()
 ) -> str:
     """Return the PEM certificate from the first CA that signs the CSR. Raises Unavailable with the error of every CA."""
     reasons = []
-    for authority in authorities:
+    for ca in cas:
         try:
-            chain = await _post_sign_request(authority, root, encode_sign_request(csr, node, names))
+            chain = await _post_sign_request(ca, root, encode_sign_request(csr, node, names))
             _verify_issued_certificate(chain, root, csr, node, names)
             return chain
         except (aiohttp.ClientError, OSError, TimeoutError, msgspec.DecodeError) as error:
-            reasons.append(f"{authority.url}: {describe_request_error(error)}")
+            reasons.append(f"{ca.url}: {describe_request_error(error)}")
         except ShoalError as error:
-            reasons.append(f"{authority.url}: {error.message}")
+            reasons.append(f"{ca.url}: {error.message}")
     raise Unavailable(f"no external CA signed the certificate of node {node.node_id}: {'; '.join(reasons)}")
 
 
@@ -59,23 +59,23 @@ def encode_sign_request(csr: str, node: Peer, names: Sequence[str] = ()) -> byte
     from manager.auth.ca.certificates import host_names, role_unit_name
 
     subject = {"CN": node.node_id, "names": [{"O": node.cluster_id, "OU": role_unit_name(node.role)}]}
-    order = {"certificate_request": csr, "subject": subject, "hosts": [*host_names(node), *names]}
-    return msgspec.json.encode(order | ({"profile": CLIENT_PROFILE} if node.role == USER_OU else {}))
+    body = {"certificate_request": csr, "subject": subject, "hosts": [*host_names(node), *names]}
+    return msgspec.json.encode(body | ({"profile": CLIENT_PROFILE} if node.role == USER_OU else {}))
 
 
-async def _post_sign_request(authority: ExternalCA, root: str, data: bytes) -> str:
-    connector = aiohttp.TCPConnector(ssl=pinned_context(authority.ca_cert or root))
+async def _post_sign_request(ca: ExternalCA, root: str, data: bytes) -> str:
+    connector = aiohttp.TCPConnector(ssl=pinned_context(ca.ca_cert or root))
     timeout, headers = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT), {"Content-Type": "application/json"}
     async with (
         aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
-        session.post(authority.url, data=data, headers=headers, allow_redirects=False) as response,
+        session.post(ca.url, data=data, headers=headers, allow_redirects=False) as response,
     ):
-        answer = msgspec.json.decode(
+        body = msgspec.json.decode(
             await read_bounded(response.content, MAX_RESPONSE_BYTES, "its answer"), type=_SignResponse
         )
-    if not answer.success or answer.result is None:
-        raise Unavailable("; ".join(error.message for error in answer.errors or []) or f"status {response.status}")
-    return answer.result.certificate.strip() + "\n"
+    if not body.success or body.result is None:
+        raise Unavailable("; ".join(error.message for error in body.errors or []) or f"status {response.status}")
+    return body.result.certificate.strip() + "\n"
 
 
 def _verify_issued_certificate(chain: str, root: str, csr: str, node: Peer, names: Sequence[str]) -> None:
@@ -95,9 +95,9 @@ def _verify_issued_certificate(chain: str, root: str, csr: str, node: Peer, name
         raise Unavailable(
             f"its certificate is for {certificate_identity(chain)}, not {node}: the external CA must sign the subject that it is given"
         )
-    if not has_exact_names(chain, asked := [*host_names(node), *names]):
+    if not has_exact_names(chain, expected := [*host_names(node), *names]):
         raise Unavailable(
-            f"its certificate is not for the host names {', '.join(asked)} alone: the external CA must sign those that it is given"
+            f"its certificate is not for the host names {', '.join(expected)} alone: the external CA must sign those that it is given"
         )
     if not is_usable_leaf(chain):
         raise Unavailable(

@@ -45,17 +45,17 @@ def rotate_grant_salt(cluster: Cluster) -> Cluster:
 
 
 def _record_removal(cluster: Cluster, node: Node, now: datetime) -> Cluster:
-    ends = {id: end for id, end in cluster.removed_nodes.items() if end > now}
+    expiries = {id: expiry for id, expiry in cluster.removed_nodes.items() if expiry > now}
     times = {id: at for id, at in cluster.removed_at.items() if at > now - REMOVAL_RETENTION}
     return replace(
         cluster,
-        removed_nodes={**ends, node.id: _latest_cert_expiry(cluster, node, now)},
+        removed_nodes={**expiries, node.id: _latest_cert_expiry(cluster, node, now)},
         removed_at={**times, node.id: now},
     )
 
 
 def _latest_cert_expiry(cluster: Cluster, node: Node, now: datetime) -> datetime:
     """Return the latest possible expiry of the node's certificates, including unrecorded ones and any that a stale manager may issue."""
-    life = timedelta(seconds=(cluster.spec.ca_config.node_cert_expiry or CAConfig().node_cert_expiry) // SECOND)
-    noted = now + ASSUMED_CERT_LIFETIME if node.certified_until == EPOCH else node.certified_until
-    return max(noted, now + life + MAX_PARTITION_TIME)
+    lifetime = timedelta(seconds=(cluster.spec.ca_config.node_cert_expiry or CAConfig().node_cert_expiry) // SECOND)
+    recorded = now + ASSUMED_CERT_LIFETIME if node.certified_until == EPOCH else node.certified_until
+    return max(recorded, now + lifetime + MAX_PARTITION_TIME)

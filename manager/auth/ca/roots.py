@@ -36,9 +36,9 @@ def generate_root() -> tuple[str, str]:
     return sign_certificate(builder, key), private_key_to_pem(key)
 
 
-def validate_root(text: str, key: str = "") -> str:
+def validate_root(pem: str, key: str = "") -> str:
     """Validate a user-supplied root and return it as normalized PEM. Raises InvalidArgument if it is invalid or `key` does not match."""
-    root = load_certificate(text)
+    root = load_certificate(pem)
     if root.subject != root.issuer or not is_ca(root) or not is_issued_by(root, root):
         raise InvalidArgument("invalid CA certificate: a root is needed, signed by itself and with CA:TRUE")
     if not root.not_valid_before_utc <= datetime.now(UTC) < root.not_valid_after_utc:
@@ -50,11 +50,11 @@ def validate_root(text: str, key: str = "") -> str:
     return certificate_to_pem(root)
 
 
-def cross_sign(text: str, by: str, key: str) -> str:
-    """Sign the root `text` with the root `by` and its `key`, so that peers that trust only `by` can verify the chain."""
-    root, older = load_certificate(text), load_certificate(by)
-    life = (root.not_valid_before_utc, min(root.not_valid_after_utc, older.not_valid_after_utc))
+def cross_sign(pem: str, signer: str, key: str) -> str:
+    """Sign the root `pem` with the root `signer` and its `key`, so that peers that trust only `signer` can verify the chain."""
+    root, issuer = load_certificate(pem), load_certificate(signer)
+    validity = (root.not_valid_before_utc, min(root.not_valid_after_utc, issuer.not_valid_after_utc))
     builder = certificate_builder(
-        root.subject, public_key(root), life, issuer=older, key_id=subject_key_id(root), path_length=0
+        root.subject, public_key(root), validity, issuer=issuer, key_id=subject_key_id(root), path_length=0
     )
     return sign_certificate(builder, load_private_key(key))

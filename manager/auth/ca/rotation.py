@@ -62,11 +62,11 @@ def _is_target(cluster: Cluster, certificate: str) -> bool:
 
 
 def _apply_rotation_request(cluster: Cluster, config: CAConfig, vault: Vault) -> Cluster:
-    present, rotation = cluster.root_ca, cluster.root_rotation
-    assert present is not None
+    current, rotation = cluster.root_ca, cluster.root_rotation
+    assert current is not None
     if config.signing_ca_cert and _is_target(cluster, config.signing_ca_cert):
         return cluster
-    if config.signing_ca_cert and is_same_certificate(config.signing_ca_cert, present.certificate):
+    if config.signing_ca_cert and is_same_certificate(config.signing_ca_cert, current.certificate):
         return _revert_rotation(cluster, vault)
     if rotation is not None and rotation.issuing:
         raise Conflict(
@@ -74,57 +74,57 @@ def _apply_rotation_request(cluster: Cluster, config: CAConfig, vault: Vault) ->
             "for good (`node rm`), or return to the present root by `swarm ca --rotate --ca-cert`"
         )
     others = [
-        ca for ca in config.external_cas if not ca.ca_cert or not is_same_certificate(ca.ca_cert, present.certificate)
+        ca for ca in config.external_cas if not ca.ca_cert or not is_same_certificate(ca.ca_cert, current.certificate)
     ]
     return start_rotation(cluster, new_root(replace(config, external_cas=others), vault), vault)
 
 
 def start_rotation(cluster: Cluster, root: RootCA, vault: Vault) -> Cluster:
     """Perform step 1 of a rotation to `root`. Raises InvalidArgument if it has the same subject as the current root."""
-    present = cluster.root_ca
-    assert present is not None
-    if Certificate.from_pem(present.certificate).subject == Certificate.from_pem(root.certificate).subject:
+    current = cluster.root_ca
+    assert current is not None
+    if Certificate.from_pem(current.certificate).subject == Certificate.from_pem(root.certificate).subject:
         raise InvalidArgument(
             "invalid CA certificate: the present root has the same subject: give the new one a different subject"
         )
-    trust, rotation = root.certificate + present.certificate, RootRotation(root=_cross_signed(root, present, vault))
-    return replace(cluster, root_rotation=rotation, tls_info=build_tls_info(trust, present))
+    trust, rotation = root.certificate + current.certificate, RootRotation(root=_cross_signed(root, current, vault))
+    return replace(cluster, root_rotation=rotation, tls_info=build_tls_info(trust, current))
 
 
-def _cross_signed(root: RootCA, by: RootCA, vault: Vault) -> RootCA:
-    """Return `root` cross-signed by `by`, if the cluster has that root's key."""
-    key = unseal_root_key(by, vault)
+def _cross_signed(root: RootCA, signer: RootCA, vault: Vault) -> RootCA:
+    """Return `root` cross-signed by `signer`, if the cluster has that root's key."""
+    key = unseal_root_key(signer, vault)
     if not key:
         return replace(root, cross_signed="")
     from manager.auth.ca.roots import cross_sign
 
-    return replace(root, cross_signed=cross_sign(root.certificate, by.certificate, key))
+    return replace(root, cross_signed=cross_sign(root.certificate, signer.certificate, key))
 
 
 def _revert_rotation(cluster: Cluster, vault: Vault) -> Cluster:
     """Revert to the current root: immediately if the new root is not issuing yet, and otherwise by rotating in reverse."""
-    present, rotation = cluster.root_ca, cluster.root_rotation
-    assert present is not None
+    current, rotation = cluster.root_ca, cluster.root_rotation
+    assert current is not None
     assert rotation is not None
     if not rotation.issuing:
-        return replace(cluster, root_rotation=None, tls_info=build_tls_info(present.certificate, present))
-    back = RootRotation(root=_cross_signed(present, rotation.root, vault), issuing=True)
+        return replace(cluster, root_rotation=None, tls_info=build_tls_info(current.certificate, current))
+    reverse = RootRotation(root=_cross_signed(current, rotation.root, vault), issuing=True)
     return replace(
         cluster,
         root_ca=replace(rotation.root, cross_signed=""),
-        root_rotation=back,
-        tls_info=build_tls_info(cluster.tls_info.trust_root, present),
+        root_rotation=reverse,
+        tls_info=build_tls_info(cluster.tls_info.trust_root, current),
     )
 
 
 def trusts_all_roots(cluster: Cluster, node: Node) -> bool:
     """Return whether the node reports that it trusts all required roots."""
-    told = node.description.tls_info
-    if told is not None and told.trust_root == cluster.tls_info.trust_root:
+    reported = node.description.tls_info
+    if reported is not None and reported.trust_root == cluster.tls_info.trust_root:
         return True
     try:
-        return told is not None and set(parse_pem_bundle(cluster.tls_info.trust_root)) <= set(
-            parse_pem_bundle(told.trust_root)
+        return reported is not None and set(parse_pem_bundle(cluster.tls_info.trust_root)) <= set(
+            parse_pem_bundle(reported.trust_root)
         )
     except InvalidArgument:  # the node's report is untrusted input
         return False
@@ -143,8 +143,8 @@ def must_renew(cluster: Cluster, node: Node) -> bool:
     rotation = cluster.root_rotation
     if rotation is None or not rotation.issuing:
         return False
-    told = node.description.tls_info
-    return told is None or told.cert_issuer_public_key != cluster.tls_info.cert_issuer_public_key
+    reported = node.description.tls_info
+    return reported is None or reported.cert_issuer_public_key != cluster.tls_info.cert_issuer_public_key
 
 
 def finish_rotation(cluster: Cluster) -> Cluster:

@@ -37,12 +37,12 @@ def build_join_tokens(cluster: Cluster, vault: Vault) -> JoinTokens:
     )
 
 
-def role_for_token(token: str, known: JoinTokens) -> str | None:
+def role_for_token(token: str, tokens: JoinTokens) -> str | None:
     """Return the role that a token grants, or None if it is invalid. The comparison takes constant time."""
-    given = token.strip().encode()
-    worker = hmac.compare_digest(given, known.worker.encode())
-    manager = hmac.compare_digest(given, known.manager.encode())
-    if not given:
+    candidate = token.strip().encode()
+    worker = hmac.compare_digest(candidate, tokens.worker.encode())
+    manager = hmac.compare_digest(candidate, tokens.manager.encode())
+    if not candidate:
         return None
     return "manager" if manager else "worker" if worker else None
 

@@ -30,14 +30,14 @@ def verify_id_token(token: str, keys: PyJWKSet, issuer: str, client: str, nonce:
     """Verify the token and return its claims. `nonce` comes from the sign-in, and is None for a refresh. Raises Unauthorized."""
     import jwt
 
-    named = signing_key_id(token)
-    fitting = [key for key in keys if named is None or key.key_id == named]
-    if len(fitting) != 1:
+    key_id = signing_key_id(token)
+    matching = [key for key in keys if key_id is None or key.key_id == key_id]
+    if len(matching) != 1:
         raise Unauthorized("the provider's token is signed by a key that the provider does not name")
     try:
-        found = jwt.decode(
+        claims = jwt.decode(
             token,
-            fitting[0].key,
+            matching[0].key,
             algorithms=_ALGORITHMS,
             audience=client,
             issuer=issuer,
@@ -50,12 +50,12 @@ def verify_id_token(token: str, keys: PyJWKSet, issuer: str, client: str, nonce:
         ValueError,
     ) as error:  # the last two mean that the key type does not match the algorithm
         raise _invalid_token_error(error) from None
-    several = isinstance(found["aud"], list) and len(found["aud"]) > 1
-    if found.get("azp", None if several else client) != client:
+    multi_audience = isinstance(claims["aud"], list) and len(claims["aud"]) > 1
+    if claims.get("azp", None if multi_audience else client) != client:
         raise Unauthorized("the provider's token is for another client")
-    if nonce is not None and not (nonce and hmac.compare_digest(str(found.get("nonce", "")).encode(), nonce.encode())):
+    if nonce is not None and not (nonce and hmac.compare_digest(str(claims.get("nonce", "")).encode(), nonce.encode())):
         raise Unauthorized("the provider's token is of another sign-in: begin again")
-    return found
+    return claims
 
 
 def _invalid_token_error(error: Exception) -> Unauthorized:

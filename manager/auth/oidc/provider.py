@@ -73,11 +73,11 @@ class OidcProvider:
 
     async def authorization_url(self) -> str:
         """Return the sign-in URL, to which the caller adds the per-request parameters. Raises Unavailable."""
-        known = await self._get_discovery()
-        scopes = self._settings.oidc_scopes or [name for name in _SCOPES if name in known.scopes_supported]
+        discovery = await self._get_discovery()
+        scopes = self._settings.oidc_scopes or [name for name in _SCOPES if name in discovery.scopes_supported]
         scope = " ".join(dict.fromkeys(["openid", *scopes]))
-        about = {"response_type": "code", "client_id": self._settings.oidc_client, "scope": scope}
-        return str(URL(known.authorization_endpoint).update_query(about))
+        params = {"response_type": "code", "client_id": self._settings.oidc_client, "scope": scope}
+        return str(URL(discovery.authorization_endpoint).update_query(params))
 
     async def redeem_code(self, code: str, verifier: str, redirect: str, nonce: str) -> OidcIdentity:
         """Exchange an authorization code for the user's identity. Raises Unauthorized or Unavailable."""
@@ -91,28 +91,28 @@ class OidcProvider:
     async def refresh_identity(self, refresh: str, subject: str) -> OidcIdentity:
         """Fetch a user's current identity with a refresh token. Raises Unauthorized if the provider rejects it, or Unavailable."""
         tokens = await self._request_tokens(grant_type="refresh_token", refresh_token=refresh)
-        found = await self._verify_claims(tokens.id_token) if tokens.id_token else {"sub": subject}
-        if found["sub"] != subject:
+        claims = await self._verify_claims(tokens.id_token) if tokens.id_token else {"sub": subject}
+        if claims["sub"] != subject:
             raise Unauthorized("the provider's token is about somebody else")
-        person = await self._build_identity(tokens, found)
-        return person if person.refresh else person._replace(refresh=refresh)
+        identity = await self._build_identity(tokens, claims)
+        return identity if identity.refresh else identity._replace(refresh=refresh)
 
-    async def _build_identity(self, tokens: _TokenResponse, found: dict[str, Any]) -> OidcIdentity:
+    async def _build_identity(self, tokens: _TokenResponse, claims: dict[str, Any]) -> OidcIdentity:
         """Build the identity from the claims, querying the userinfo endpoint for any that the ID token lacks."""
-        wanted = {self._settings.oidc_groups_claim, self._settings.oidc_name_claim}
-        known = await self._get_discovery()
-        if not wanted <= found.keys() and known.userinfo_endpoint and tokens.access_token:
+        required = {self._settings.oidc_groups_claim, self._settings.oidc_name_claim}
+        discovery = await self._get_discovery()
+        if not required <= claims.keys() and discovery.userinfo_endpoint and tokens.access_token:
             headers = {"Authorization": f"Bearer {tokens.access_token}"}
-            told = _decode_response(
-                await self._request("GET", known.userinfo_endpoint, headers=headers), dict[str, Any]
+            userinfo = _decode_response(
+                await self._request("GET", discovery.userinfo_endpoint, headers=headers), dict[str, Any]
             )
-            if told.get("sub") != found["sub"]:
+            if userinfo.get("sub") != claims["sub"]:
                 raise Unauthorized("the provider's answers are about different people")
-            found = {**told, **found}
-        groups = found.get(self._settings.oidc_groups_claim) or []
-        name = found.get(self._settings.oidc_name_claim) or found.get("email") or found["sub"]
+            claims = {**userinfo, **claims}
+        groups = claims.get(self._settings.oidc_groups_claim) or []
+        name = claims.get(self._settings.oidc_name_claim) or claims.get("email") or claims["sub"]
         return OidcIdentity(
-            found["sub"], str(name), [groups] if isinstance(groups, str) else [*map(str, groups)], tokens.refresh_token
+            claims["sub"], str(name), [groups] if isinstance(groups, str) else [*map(str, groups)], tokens.refresh_token
         )
 
     async def _verify_claims(self, token: str, nonce: str | None = None) -> dict[str, Any]:
@@ -122,42 +122,42 @@ class OidcProvider:
     async def _get_discovery(self) -> DiscoveryDocument:
         async with self._lock:
             if self._discovery is None or time.monotonic() - self._discovery_fetched_at > CACHE_TTL:
-                text = await self._request("GET", f"{self.issuer.rstrip('/')}/.well-known/openid-configuration")
-                found = _decode_response(text, DiscoveryDocument)
-                if found.issuer != self.issuer:
-                    raise Unavailable(f"the provider calls itself {found.issuer}, and not {self.issuer}: set it so")
-                self._discovery, self._discovery_fetched_at = found, time.monotonic()
+                body = await self._request("GET", f"{self.issuer.rstrip('/')}/.well-known/openid-configuration")
+                discovery = _decode_response(body, DiscoveryDocument)
+                if discovery.issuer != self.issuer:
+                    raise Unavailable(f"the provider calls itself {discovery.issuer}, and not {self.issuer}: set it so")
+                self._discovery, self._discovery_fetched_at = discovery, time.monotonic()
             return self._discovery
 
-    async def _get_signing_keys(self, wanted: str | None) -> PyJWKSet:
+    async def _get_signing_keys(self, key_id: str | None) -> PyJWKSet:
         """Return the signing keys. Providers rotate them, so an unknown key ID triggers a rate-limited refetch."""
         from jwt import PyJWKSet, PyJWTError
 
-        known = await self._get_discovery()
+        discovery = await self._get_discovery()
         async with self._lock:
             age = time.monotonic() - self._keys_fetched_at
-            is_there = self._keys is not None and any(wanted in (None, key.key_id) for key in self._keys)
-            if self._keys is None or age > (CACHE_TTL if is_there else KEY_REFETCH_INTERVAL):
+            is_cached = self._keys is not None and any(key_id in (None, key.key_id) for key in self._keys)
+            if self._keys is None or age > (CACHE_TTL if is_cached else KEY_REFETCH_INTERVAL):
                 try:
-                    self._keys = PyJWKSet.from_json((await self._request("GET", known.jwks_uri)).decode())
+                    self._keys = PyJWKSet.from_json((await self._request("GET", discovery.jwks_uri)).decode())
                 except (PyJWTError, AttributeError) as error:
                     raise Unavailable(f"the provider's keys cannot be used: {error}") from None
                 self._keys_fetched_at = time.monotonic()
             return self._keys
 
     async def _request_tokens(self, **form: str) -> _TokenResponse:
-        known, client = await self._get_discovery(), self._settings.oidc_client
+        discovery, client = await self._get_discovery(), self._settings.oidc_client
         headers = {}
         if secret := await asyncio.to_thread(_read_client_secret, self._settings.oidc_secret):
-            if "client_secret_basic" in known.token_endpoint_auth_methods_supported:
-                account = f"{quote_plus(client)}:{quote_plus(secret)}".encode()
-                headers["Authorization"] = f"Basic {b64encode(account).decode()}"
+            if "client_secret_basic" in discovery.token_endpoint_auth_methods_supported:
+                credentials = f"{quote_plus(client)}:{quote_plus(secret)}".encode()
+                headers["Authorization"] = f"Basic {b64encode(credentials).decode()}"
             else:
                 form |= {"client_id": client, "client_secret": secret}
         else:
             form["client_id"] = client
         return _decode_response(
-            await self._request("POST", known.token_endpoint, data=form, headers=headers), _TokenResponse
+            await self._request("POST", discovery.token_endpoint, data=form, headers=headers), _TokenResponse
         )
 
     async def _request(self, method: str, address: str, **options: Any) -> bytes:
@@ -169,38 +169,38 @@ class OidcProvider:
                     f"the provider's address {url.with_query(None)} has no TLS: it has to begin with https://"
                 )
             connector = aiohttp.TCPConnector(ssl=tls_trust.system_client_context())
-            limit = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT)
+            timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT)
             async with (
-                aiohttp.ClientSession(connector=connector, timeout=limit) as session,
-                session.request(method, url, allow_redirects=False, **options) as answer,
+                aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
+                session.request(method, url, allow_redirects=False, **options) as response,
             ):
-                text = await http.read_bounded(answer.content, _MAX_RESPONSE_BYTES, "the provider's answer")
+                body = await http.read_bounded(response.content, _MAX_RESPONSE_BYTES, "the provider's answer")
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise Unavailable(f"the provider {self.issuer} does not answer: {error or type(error).__name__}") from None
-        if answer.status == 200:
-            return text
-        raise _parse_error(answer.status, text)
+        if response.status == 200:
+            return body
+        raise _parse_error(response.status, body)
 
 
-def _decode_response(text: bytes, kind: type[T]) -> T:
+def _decode_response(body: bytes, kind: type[T]) -> T:
     """Decode a JSON response. Raises Unavailable."""
     try:
-        return msgspec.json.decode(text, type=kind)
+        return msgspec.json.decode(body, type=kind)
     except msgspec.MsgspecError as error:
         raise Unavailable(f"the provider's answer cannot be read: {error}") from None
 
 
-def _parse_error(status: int, text: bytes) -> ShoalError:
+def _parse_error(status: int, body: bytes) -> ShoalError:
     """Convert an error response (RFC 6749, section 5.2). Only `invalid_grant` concerns the user; other errors become Unavailable."""
     try:
-        said = msgspec.json.decode(text, type=dict[str, Any])
+        fields = msgspec.json.decode(body, type=dict[str, Any])
     except msgspec.MsgspecError:
-        said = {}
-    code = str(said.get("error", f"status {status}"))
-    words = f"{code}: {said['error_description']}" if said.get("error_description") else code
-    shown = sanitize_line(words)[:_MAX_ERROR_LENGTH]
+        fields = {}
+    code = str(fields.get("error", f"status {status}"))
+    message = f"{code}: {fields['error_description']}" if fields.get("error_description") else code
+    sanitized = sanitize_line(message)[:_MAX_ERROR_LENGTH]
     kind = Unauthorized if code == "invalid_grant" else Unavailable
-    return kind(f"the provider refuses ({shown})")
+    return kind(f"the provider refuses ({sanitized})")
 
 
 def _read_client_secret(file: str) -> str:

@@ -23,7 +23,7 @@ log = structlog.get_logger()
 
 
 class Autoscaler:
-    """Polls task load and scales services. `run()` lasts as long as the manager, and `ask` queries nodes for their load."""
+    """Polls nodes for task load and scales services. `run()` runs for the lifetime of the manager."""
 
     def __init__(self, store: Store, ask: Callable[[LoadRequests], Awaitable[LoadReports]]) -> None:
         self._store = store
@@ -32,28 +32,28 @@ class Autoscaler:
     async def run(self) -> None:
         while True:
             await self._store.wait_for_leadership(True)
-            following = LoadTracker()
+            tracker = LoadTracker()
             while self._store.is_leader():
-                await self._poll(following)
+                await self._poll(tracker)
                 await asyncio.sleep(POLL_INTERVAL)
 
-    async def _poll(self, following: LoadTracker) -> None:
-        requests = following.build_requests(self._store.view())
+    async def _poll(self, tracker: LoadTracker) -> None:
+        requests = tracker.build_requests(self._store.view())
         reports = await self._query_loads(requests) if requests else {}
-        for service in following.process_reports(self._store.view(), reports, time.monotonic()):
+        for service in tracker.process_reports(self._store.view(), reports, time.monotonic()):
             await self._commit(service)
 
     async def _commit(self, service: Service) -> None:
         """Commit a scaling decision. After a conflict or a store failure, the next poll decides again."""
         with suppress(VersionConflict, Unavailable, NoSpace):
             await self._store.commit([Put(service)], leading=True)
-            told, name = service.scaling or ScalingStatus(), service.spec.name
-            if told.trouble:
-                log.warning("the load of a service is not known", service=name, reason=told.trouble)
+            status, name = service.scaling or ScalingStatus(), service.spec.name
+            if status.trouble:
+                log.warning("the load of a service is not known", service=name, reason=status.trouble)
             else:
                 log.info(
                     "a service follows its load",
                     service=name,
                     tasks=desired_replicas(service.spec.mode),
-                    reason=told.why,
+                    reason=status.why,
                 )

@@ -20,7 +20,7 @@ RECENT_REQUEST_WINDOW = 15.0  # seconds; slightly longer than the poll interval
 
 def autoscaled_services(view: View) -> Iterator[Service]:
     """Return the services that have an autoscale rule and are neither stopped nor being deleted."""
-    return (one for one in view.all(Service) if one.spec.autoscale and not (one.stopped or one.pending_delete))
+    return (s for s in view.all(Service) if s.spec.autoscale and not (s.stopped or s.pending_delete))
 
 
 def current_tasks(view: View, service: Service) -> list[Task]:
@@ -75,15 +75,15 @@ def custom_metric_requests(
             yield task.node_id, task.id, MetricRequest(task=task.id, url=rule.url, metric=rule.metric)
         return
     networks = [attachment.target for attachment in service.spec.task_template.networks]
-    there = (task for network in networks for task in view.find(Task, "network", network))
-    others = (
+    peers = (task for network in networks for task in view.find(Task, "network", network))
+    candidates = (
         task
-        for task in there
+        for task in peers
         if should_run(task) and is_task_serving(view, task) and supports_load_reports(view, task.node_id)
     )
-    for task in islice(chain(tasks, others), 1):
-        question = MetricRequest(task=task.id, url=rule.url, metric=rule.metric, networks=networks)
-        yield task.node_id, service.id, question
+    for task in islice(chain(tasks, candidates), 1):
+        request = MetricRequest(task=task.id, url=rule.url, metric=rule.metric, networks=networks)
+        yield task.node_id, service.id, request
 
 
 def metrics_error(
@@ -91,20 +91,20 @@ def metrics_error(
     service: Service,
     tasks: Iterable[Task],
     reports: Mapping[str, LoadReport],
-    said: Mapping[str, float | str],
+    metrics: Mapping[str, float | str],
 ) -> str:
     """Return why the service's load cannot be fully measured, or "" if it can."""
-    silent = {task.node_id for task in tasks if is_task_serving(view, task) and task.node_id not in reports}
-    nodes = sorted(filter(None, (view.get(Node, id) for id in silent)), key=node_name)
-    if older := [node_name(node) for node in nodes if not supports_load_reports(view, node.id)]:
-        return f"{', '.join(older)}: of an earlier release, which does not say what tasks use: upgrade it"
+    unreported = {task.node_id for task in tasks if is_task_serving(view, task) and task.node_id not in reports}
+    nodes = sorted(filter(None, (view.get(Node, id) for id in unreported)), key=node_name)
+    if outdated := [node_name(node) for node in nodes if not supports_load_reports(view, node.id)]:
+        return f"{', '.join(outdated)}: of an earlier release, which does not say what tasks use: upgrade it"
     if nodes:
         return f"{', '.join(map(node_name, nodes))}: does not say what its tasks use"
     rule = service.spec.autoscale
     if rule is None or not rule.url:
         return ""
     if is_per_task_metric(rule):
-        answers = [said[task.id] for task in tasks if task.id in said]
-        return next((f"{rule.url}: {answer}" for answer in answers if isinstance(answer, str)), "")
-    answer = said.get(service.id, "no task on the service's networks runs that could ask")
-    return f"{rule.url}: {answer}" if isinstance(answer, str) else ""
+        results = [metrics[task.id] for task in tasks if task.id in metrics]
+        return next((f"{rule.url}: {result}" for result in results if isinstance(result, str)), "")
+    result = metrics.get(service.id, "no task on the service's networks runs that could ask")
+    return f"{rule.url}: {result}" if isinstance(result, str) else ""

@@ -35,44 +35,44 @@ class Recommendation(NamedTuple):
 
 
 def recommend_replicas(
-    rule: Autoscale, count: int, loads: Sequence[TaskLoad], now: float, number: float | None = None
+    rule: Autoscale, count: int, loads: Sequence[TaskLoad], now: float, metric: float | None = None
 ) -> Recommendation | None:
     """Return the highest recommendation across all metrics for a service with `count` tasks, or None if no metric is known.
 
-    `number` is the value of the rule's custom metric, if that is shared and not per task.
+    `metric` is the value of the rule's custom metric, if that is shared and not per task.
     """
-    common = bool(rule.url) and not is_per_task_metric(rule)
-    targets = {CPU: rule.cpu, MEMORY: rule.memory, CUSTOM_METRIC: 0 if common else rule.per_task}
+    is_shared = bool(rule.url) and not is_per_task_metric(rule)
+    targets = {CPU: rule.cpu, MEMORY: rule.memory, CUSTOM_METRIC: 0 if is_shared else rule.per_task}
     targets = {name: target for name, target in targets.items() if target}
-    found = []
-    if common and number is not None:
-        why = f"{rule.metric or rule.url} at {number:g}, wanted {rule.per_task:g} for each task"
-        found.append(Recommendation(now, replicas_for_total(count, number / rule.per_task), why))
-        if not count or not (number or rule.min):
-            return found[0]  # the other metrics cannot show whether there is any work
+    proposals = []
+    if is_shared and metric is not None:
+        reason = f"{rule.metric or rule.url} at {metric:g}, wanted {rule.per_task:g} for each task"
+        proposals.append(Recommendation(now, replicas_for_total(count, metric / rule.per_task), reason))
+        if not count or not (metric or rule.min):
+            return proposals[0]  # the other metrics cannot show whether there is any work
     for name, target in targets.items():
-        shares = [(load.ready, load.used.get(name)) for load in loads]
-        if known := [share for ready, share in shares if ready and share is not None]:
-            why = _format_reason(rule, name, sum(known) / len(known), target)
-            found.append(Recommendation(now, replicas_for_average(count, target, shares), why))
-    most = max(found, key=lambda wish: wish.tasks, default=None)
-    if most and most.tasks < count and len(found) < len(targets) + common:
+        samples = [(load.ready, load.used.get(name)) for load in loads]
+        if values := [value for ready, value in samples if ready and value is not None]:
+            reason = _format_reason(rule, name, sum(values) / len(values), target)
+            proposals.append(Recommendation(now, replicas_for_average(count, target, samples), reason))
+    highest = max(proposals, key=lambda proposal: proposal.tasks, default=None)
+    if highest and highest.tasks < count and len(proposals) < len(targets) + is_shared:
         return Recommendation(now, count)  # a missing metric might require all current tasks
-    return most
+    return highest
 
 
 def apply_scale_to_zero(
-    rule: Autoscale, count: int, wish: Recommendation | None, visited: bool | None, now: float
+    rule: Autoscale, count: int, proposal: Recommendation | None, has_requests: bool | None, now: float
 ) -> Recommendation | None:
     """Adjust a recommendation for a service that scales to zero unless its routes get requests or its custom metric is nonzero.
 
-    `visited` is whether there were recent requests, or None if that is unknown.
+    `has_requests` is whether there were recent requests, or None if that is unknown.
     """
-    if visited is False:
-        return wish if rule.url else Recommendation(now, 0, "no requests to its web address")
-    if wish and wish.tasks:
-        return wish
-    if visited and (wish or not count):
+    if has_requests is False:
+        return proposal if rule.url else Recommendation(now, 0, "no requests to its web address")
+    if proposal and proposal.tasks:
+        return proposal
+    if has_requests and (proposal or not count):
         return Recommendation(now, 1, "a request to its web address")
     return Recommendation(now, count)
 
@@ -88,26 +88,26 @@ def replicas_for_total(count: int, needed: float) -> int:
     return count if count and abs(needed / count - 1) <= TOLERANCE else ceil(needed - _EPSILON)
 
 
-def replicas_for_average(count: int, target: float, shares: Sequence[tuple[bool, float | None]]) -> int:
-    """Return the task count that brings the average to `target`. `shares` holds (ready, value) for each task."""
-    known = [share for ready, share in shares if ready and share is not None]
-    missing = sum(ready and share is None for ready, share in shares)
-    starting = sum(not ready for ready, _ in shares)
-    more = sum(known) > target * len(known)
-    tasks = len(known) + missing + (starting if more else 0)
-    ratio = (sum(known) + (0 if more else missing * target)) / target / tasks
-    if abs(ratio - 1) <= TOLERANCE or (ratio > 1) is not more:
+def replicas_for_average(count: int, target: float, samples: Sequence[tuple[bool, float | None]]) -> int:
+    """Return the task count that brings the average to `target`. `samples` holds (ready, value) for each task."""
+    values = [value for ready, value in samples if ready and value is not None]
+    missing = sum(ready and value is None for ready, value in samples)
+    starting = sum(not ready for ready, _ in samples)
+    scale_up = sum(values) > target * len(values)
+    tasks = len(values) + missing + (starting if scale_up else 0)
+    ratio = (sum(values) + (0 if scale_up else missing * target)) / target / tasks
+    if abs(ratio - 1) <= TOLERANCE or (ratio > 1) is not scale_up:
         return count
     needed = ceil(ratio * tasks - _EPSILON)
-    return max(needed, count) if more else min(needed, count)
+    return max(needed, count) if scale_up else min(needed, count)
 
 
-def stabilize_recommendation(rule: Autoscale, count: int, wishes: Sequence[Recommendation]) -> Recommendation | None:
+def stabilize_recommendation(rule: Autoscale, count: int, history: Sequence[Recommendation]) -> Recommendation | None:
     """Return the count to scale to, given the recommendations in the stabilization window (newest last), or None to keep `count`."""
-    newest, most = wishes[-1], max(wishes, key=lambda wish: wish.tasks)
+    newest, highest = history[-1], max(history, key=lambda entry: entry.tasks)
     if newest.tasks > count:
-        found = newest._replace(tasks=min(newest.tasks, max(2 * count, count + SCALE_UP_STEP)))
+        result = newest._replace(tasks=min(newest.tasks, max(2 * count, count + SCALE_UP_STEP)))
     else:
-        found = most._replace(tasks=min(most.tasks, count))
-    found = found._replace(tasks=min(max(found.tasks, rule.min), rule.max))
-    return None if found.tasks == count else found
+        result = highest._replace(tasks=min(highest.tasks, count))
+    result = result._replace(tasks=min(max(result.tasks, rule.min), rule.max))
+    return None if result.tasks == count else result

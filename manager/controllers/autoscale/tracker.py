@@ -65,37 +65,39 @@ class LoadTracker:
     def build_requests(self, view: View) -> dict[str, LoadRequest]:
         """Return the load request for each node to poll, by node ID."""
         tasks: defaultdict[str, list[str]] = defaultdict(list)
-        asked: defaultdict[str, dict[str, MetricRequest]] = defaultdict(dict)
+        metrics: defaultdict[str, dict[str, MetricRequest]] = defaultdict(dict)
         for service in autoscaled_services(view):
-            there = [
+            serving = [
                 task
                 for task in current_tasks(view, service)
                 if is_task_serving(view, task) and supports_load_reports(view, task.node_id)
             ]
-            for task in there:
+            for task in serving:
                 tasks[task.node_id].append(task.id)
-            for node_id, key, number in custom_metric_requests(view, service, there):
-                asked[node_id][key] = number
-        visits = [service.id for service in autoscaled_services(view) if wakes_on_request(service.spec)]
-        self._proxy_nodes = proxy_node_ids(view) if visits else []
+            for node_id, key, request in custom_metric_requests(view, service, serving):
+                metrics[node_id][key] = request
+        wakeable = [service.id for service in autoscaled_services(view) if wakes_on_request(service.spec)]
+        self._proxy_nodes = proxy_node_ids(view) if wakeable else []
         return {
-            node_id: LoadRequest(tasks=tasks[node_id], numbers=asked[node_id], visits=visits)
-            for node_id in {*tasks, *asked, *self._proxy_nodes}
+            node_id: LoadRequest(tasks=tasks[node_id], numbers=metrics[node_id], visits=wakeable)
+            for node_id in {*tasks, *metrics, *self._proxy_nodes}
         }
 
     def process_reports(self, view: View, reports: LoadReports, now: float) -> Iterator[Service]:
         """Yield the services whose replica count or scaling status changes. `now` is in monotonic seconds."""
-        before, self._cpu_samples = self._cpu_samples, {}
-        said = {key: number for report in reports.values() for key, number in report.numbers.items()}
+        previous, self._cpu_samples = self._cpu_samples, {}
+        metrics = {key: value for report in reports.values() for key, value in report.numbers.items()}
         services = [*autoscaled_services(view)]
         for service in services:
             tasks = current_tasks(view, service)
-            loads = [self._task_load(view, service, task, reports, said, before.get(task.id)) for task in tasks]
-            why = metrics_error(view, service, tasks, reports, said)
-            scaling = replace(service.scaling or ScalingStatus(), trouble=self._debounce_error(service, why))
-            if (found := self._decide_replicas(service, loads, said.get(service.id), reports, now)) is not None:
-                scaling = replace(scaling, at=view.now, before=desired_replicas(service.spec.mode) or 0, why=found.why)
-                spec = with_replica_count(service.spec, found.tasks)
+            loads = [self._task_load(view, service, task, reports, metrics, previous.get(task.id)) for task in tasks]
+            error = metrics_error(view, service, tasks, reports, metrics)
+            scaling = replace(service.scaling or ScalingStatus(), trouble=self._debounce_error(service, error))
+            if (decision := self._decide_replicas(service, loads, metrics.get(service.id), reports, now)) is not None:
+                scaling = replace(
+                    scaling, at=view.now, before=desired_replicas(service.spec.mode) or 0, why=decision.why
+                )
+                spec = with_replica_count(service.spec, decision.tasks)
                 yield replace(service, spec=spec, scaled_at=service.version.index, scaling=scaling)
             elif scaling != (service.scaling or ScalingStatus()):
                 yield replace(service, scaling=scaling)
@@ -109,48 +111,50 @@ class LoadTracker:
         service: Service,
         task: Task,
         reports: LoadReports,
-        said: CustomMetrics,
-        before: CpuSample | None,
+        metrics: CustomMetrics,
+        previous: CpuSample | None,
     ) -> TaskLoad:
         """Return a task's load. It counts as ready only from its second sample on, because usage during startup is not representative."""
         if not is_task_serving(view, task):
             return TaskLoad(ready=False)
         report = reports.get(task.node_id)
-        used = report.tasks.get(task.id) if report else None
-        if report is None or used is None:
+        usage = report.tasks.get(task.id) if report else None
+        if report is None or usage is None:
             return TaskLoad(ready=True)
-        counted = self._cpu_samples[task.id] = CpuSample(report.at, used[0])
-        if before is None or before.at >= counted.at:
+        sample = self._cpu_samples[task.id] = CpuSample(report.at, usage[0])
+        if previous is None or previous.at >= sample.at:
             return TaskLoad(ready=False)
         cpu, memory = utilization_baseline(template_at_version(service, task.spec_version.index))
-        spent = counted.cpu - before.cpu if counted.cpu >= before.cpu else counted.cpu  # the counter resets on restart
-        found = {CPU: spent / (counted.at - before.at) / cpu * 100}
+        spent = sample.cpu - previous.cpu if sample.cpu >= previous.cpu else sample.cpu  # the counter resets on restart
+        values = {CPU: spent / (sample.at - previous.at) / cpu * 100}
         if memory:
-            found[MEMORY] = used[1] / memory * 100
-        if isinstance(number := said.get(task.id), float):
-            found[CUSTOM_METRIC] = number
-        return TaskLoad(ready=True, used=found)
+            values[MEMORY] = usage[1] / memory * 100
+        if isinstance(value := metrics.get(task.id), float):
+            values[CUSTOM_METRIC] = value
+        return TaskLoad(ready=True, used=values)
 
     def _decide_replicas(
-        self, service: Service, loads: Sequence[TaskLoad], number: float | str | None, reports: LoadReports, now: float
+        self, service: Service, loads: Sequence[TaskLoad], metric: float | str | None, reports: LoadReports, now: float
     ) -> Recommendation | None:
         """Return the count to scale the service to, or None to keep the current one."""
         rule, count = service.spec.autoscale, desired_replicas(service.spec.mode) or 0
         assert rule is not None
-        wishes = self._recommendations.setdefault(service.id, deque([Recommendation(now, count)]))
-        wish = recommend_replicas(rule, count, loads, now, number if isinstance(number, float) else None)
+        history = self._recommendations.setdefault(service.id, deque([Recommendation(now, count)]))
+        proposal = recommend_replicas(rule, count, loads, now, metric if isinstance(metric, float) else None)
         if wakes_on_request(service.spec):
-            wish = apply_scale_to_zero(rule, count, wish, has_recent_requests(service, self._proxy_nodes, reports), now)
-        if wish is None:
+            proposal = apply_scale_to_zero(
+                rule, count, proposal, has_recent_requests(service, self._proxy_nodes, reports), now
+            )
+        if proposal is None:
             return None
-        wishes.append(wish)
-        while wishes[0].at < now - rule.down_after / 1e9:
-            wishes.popleft()
-        return stabilize_recommendation(rule, count, wishes)
+        history.append(proposal)
+        while history[0].at < now - rule.down_after / 1e9:
+            history.popleft()
+        return stabilize_recommendation(rule, count, history)
 
-    def _debounce_error(self, service: Service, trouble: str) -> str:
+    def _debounce_error(self, service: Service, error: str) -> str:
         """Return the error to report. A new error is reported only after MAX_FAILED_POLLS, because a node may be briefly busy."""
-        self._failed_polls[service.id] = self._failed_polls[service.id] + 1 if trouble else 0
-        if self._failed_polls[service.id] >= MAX_FAILED_POLLS or not trouble:
-            return trouble
+        self._failed_polls[service.id] = self._failed_polls[service.id] + 1 if error else 0
+        if self._failed_polls[service.id] >= MAX_FAILED_POLLS or not error:
+            return error
         return service.scaling.trouble if service.scaling else ""

@@ -44,9 +44,9 @@ def thumbprint(key: bytes) -> str:
 
 
 def _load_jwk(key: bytes) -> JWKEC:
-    found = JWKEC.load(key)
-    assert isinstance(found, JWKEC)
-    return found
+    jwk = JWKEC.load(key)
+    assert isinstance(jwk, JWKEC)
+    return jwk
 
 
 class _NonceRetryingNetwork(client.ClientNetwork):
@@ -65,13 +65,13 @@ class _NonceRetryingNetwork(client.ClientNetwork):
 @contextmanager
 def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
     """Yield an ACME client, and convert errors raised in the block to AcmeError."""
-    known = messages.RegistrationResource(uri=account.url, body=messages.Registration()) if account.url else None
+    registration = messages.RegistrationResource(uri=account.url, body=messages.Registration()) if account.url else None
     net = _NonceRetryingNetwork(
-        _load_jwk(account.key), known, ES256, user_agent=f"shoal/{VERSION}", timeout=REQUEST_TIMEOUT
+        _load_jwk(account.key), registration, ES256, user_agent=f"shoal/{VERSION}", timeout=REQUEST_TIMEOUT
     )
-    with TemporaryDirectory(prefix="shoal-acme-") as folder:
+    with TemporaryDirectory(prefix="shoal-acme-") as directory:
         if account.roots:
-            roots = Path(folder) / "roots.pem"
+            roots = Path(directory) / "roots.pem"
             roots.write_text(account.roots)
             net.verify_ssl = str(roots)  # type: ignore[assignment]  # it goes to requests, which takes a file, too
         try:
@@ -87,48 +87,50 @@ def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
 
 
 def _convert_problem(error: messages.Error) -> AcmeError:
-    said = str(error.detail or error.description or error)
-    names = [one.identifier.value for one in error.subproblems or () if one.identifier]
-    match = _RETRY_AFTER_PATTERN.search(said)
-    until = datetime.fromisoformat(f"{match[1]}T{match[2]}+00:00") if match else None
-    return AcmeError(f"the authority refuses: {said}", names, until)
+    detail = str(error.detail or error.description or error)
+    names = [problem.identifier.value for problem in error.subproblems or () if problem.identifier]
+    match = _RETRY_AFTER_PATTERN.search(detail)
+    retry_after = datetime.fromisoformat(f"{match[1]}T{match[2]}+00:00") if match else None
+    return AcmeError(f"the authority refuses: {detail}", names, retry_after)
 
 
 def _convert_validation_error(error: errors.ValidationError) -> AcmeError:
-    said = {
+    failures = {
         authorization.body.identifier.value: str(challenge.error.detail or challenge.error)
         for authorization in error.failed_authzrs
         for challenge in authorization.body.challenges
         if challenge.error is not None
     }
-    return AcmeError("; ".join(f"{name} could not be proved: {why}" for name, why in said.items()), [*said])
+    return AcmeError(
+        "; ".join(f"{name} could not be proved: {reason}" for name, reason in failures.items()), [*failures]
+    )
 
 
 def register_account(account: AcmeAccount, email: str, binding: str, binding_key: str) -> str:
     """Register the account, or look it up by its key, and return its URL. `binding` is the key ID of an external account binding."""
     with _open_client(account) as acme:
-        bound: dict[str, Any] = {}
+        extra: dict[str, Any] = {}
         if binding:
             public = _load_jwk(account.key).public_key()
-            bound["external_account_binding"] = messages.ExternalAccountBinding.from_data(
+            extra["external_account_binding"] = messages.ExternalAccountBinding.from_data(
                 public, binding, binding_key, acme.directory
             )
-        wish = messages.NewRegistration.from_data(email=email or None, terms_of_service_agreed=True, **bound)
+        registration = messages.NewRegistration.from_data(email=email or None, terms_of_service_agreed=True, **extra)
         try:
-            return str(acme.new_account(wish).uri)
-        except errors.ConflictError as known:
-            return str(known.location)
+            return str(acme.new_account(registration).uri)
+        except errors.ConflictError as conflict:
+            return str(conflict.location)
 
 
 def create_order(account: AcmeAccount, names: Sequence[str], key: bytes, profile: str) -> str:
     """Place an order and return it as JSON. `key` is the certificate's private key."""
     private = serialization.load_pem_private_key(key, None)
     assert isinstance(private, ec.EllipticCurvePrivateKey)
-    alternatives = x509.SubjectAlternativeName([x509.DNSName(name) for name in names])
-    request = x509.CertificateSigningRequestBuilder(x509.Name([])).add_extension(alternatives, critical=False)
-    asked = request.sign(private, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+    alt_names = x509.SubjectAlternativeName([x509.DNSName(name) for name in names])
+    request = x509.CertificateSigningRequestBuilder(x509.Name([])).add_extension(alt_names, critical=False)
+    csr = request.sign(private, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
     with _open_client(account) as acme:
-        return str(acme.new_order(asked, profile or None).json_dumps())
+        return str(acme.new_order(csr, profile or None).json_dumps())
 
 
 def complete_order(account: AcmeAccount, order: str, publish: Callable[[Sequence[TxtRecord]], None] | None) -> str:
@@ -137,39 +139,41 @@ def complete_order(account: AcmeAccount, order: str, publish: Callable[[Sequence
     Use DNS-01 if `publish` is given to create the TXT records. Otherwise use HTTP-01, which every node answers automatically.
     """
     with _open_client(account) as acme:
-        given = messages.OrderResource.json_loads(order)
-        open_ones = [
-            one for one in map(acme.poll, given.authorizations) if one[0].body.status == messages.STATUS_PENDING
+        resource = messages.OrderResource.json_loads(order)
+        pending = [
+            authz
+            for authz in map(acme.poll, resource.authorizations)
+            if authz[0].body.status == messages.STATUS_PENDING
         ]
-        asked = [(one, _select_challenge(one, dns=publish is not None)) for one, _ in open_ones]
-        if publish is not None and asked:
-            publish([_dns01_record(one, challenge, acme.net.key) for one, challenge in asked])
-        for _, challenge in asked:
+        selected = [(authz, _select_challenge(authz, dns=publish is not None)) for authz, _ in pending]
+        if publish is not None and selected:
+            publish([_dns01_record(authz, challenge, acme.net.key) for authz, challenge in selected])
+        for _, challenge in selected:
             acme.answer_challenge(challenge, challenge.response(acme.net.key))
         deadline = datetime.now() + VALIDATION_TIMEOUT
-        return str(acme.poll_and_finalize(given, deadline).fullchain_pem)
+        return str(acme.poll_and_finalize(resource, deadline).fullchain_pem)
 
 
-def _select_challenge(one: messages.AuthorizationResource, *, dns: bool) -> messages.ChallengeBody:
+def _select_challenge(authz: messages.AuthorizationResource, *, dns: bool) -> messages.ChallengeBody:
     kind = challenges.DNS01 if dns else challenges.HTTP01
-    found = next((challenge for challenge in one.body.challenges if isinstance(challenge.chall, kind)), None)
-    if found is None:
-        name = f"{'*.' if one.body.wildcard else ''}{one.body.identifier.value}"
+    selected = next((challenge for challenge in authz.body.challenges if isinstance(challenge.chall, kind)), None)
+    if selected is None:
+        name = f"{'*.' if authz.body.wildcard else ''}{authz.body.identifier.value}"
         raise AcmeError(f"{name} can be proved by DNS alone: `shoal web update --dns` says how", [name])
-    return found
+    return selected
 
 
-def _dns01_record(one: messages.AuthorizationResource, challenge: messages.ChallengeBody, key: Any) -> TxtRecord:
-    return challenge.chall.validation_domain_name(one.body.identifier.value), challenge.chall.validation(key)
+def _dns01_record(authz: messages.AuthorizationResource, challenge: messages.ChallengeBody, key: Any) -> TxtRecord:
+    return challenge.chall.validation_domain_name(authz.body.identifier.value), challenge.chall.validation(key)
 
 
 def validity_period(chain: str) -> tuple[datetime, datetime]:
     """Return the certificate's notBefore and notAfter times. Raises AcmeError."""
     try:
-        found = load_certificate(chain)
+        leaf = load_certificate(chain)
     except InvalidArgument:
         raise AcmeError("the authority does not answer as it should: what it gave is no certificate") from None
-    return found.not_valid_before_utc, found.not_valid_after_utc
+    return leaf.not_valid_before_utc, leaf.not_valid_after_utc
 
 
 def suggested_renewal_time(account: AcmeAccount, chain: str) -> datetime | None:

@@ -40,9 +40,9 @@ class CertificateController:
         while True:
             await self._store.wait_for_leadership(True)
             async with asyncio.TaskGroup() as group:
-                work = [group.create_task(self._watch_store()), group.create_task(self._run_as_leader())]
+                tasks = [group.create_task(self._watch_store()), group.create_task(self._run_as_leader())]
                 await self._store.wait_for_leadership(False)
-                for task in work:
+                for task in tasks:
                     task.cancel()
 
     async def _watch_store(self) -> None:
@@ -52,36 +52,36 @@ class CertificateController:
 
     async def _run_as_leader(self) -> None:
         async with asyncio.TaskGroup() as group:
-            under_way: dict[str, asyncio.Task[None]] = {}
+            running: dict[str, asyncio.Task[None]] = {}
             while True:
-                under_way = {id: task for id, task in under_way.items() if not task.done()}
-                await self._reconcile_and_wait(group, under_way)
+                running = {id: task for id, task in running.items() if not task.done()}
+                await self._reconcile_and_wait(group, running)
 
-    async def _reconcile_and_wait(self, group: asyncio.TaskGroup, under_way: dict[str, asyncio.Task[None]]) -> None:
+    async def _reconcile_and_wait(self, group: asyncio.TaskGroup, running: dict[str, asyncio.Task[None]]) -> None:
         """Start the orders and ARI checks that are due, then wait for the next deadline or change."""
         self._changed.clear()
-        pause = POLL_INTERVAL
+        delay = POLL_INTERVAL
         if any(desired.reconcile_certificates(self._store.view())):
             await asyncio.sleep(BATCH_DELAY)
             try:
                 await commit_with_retry(self._store, desired.reconcile_certificates)
             except ShoalError:
-                pause = BATCH_DELAY
+                delay = BATCH_DELAY
         view = self._store.view()
         for certificate in view.all(WebCertificate):
-            rest = (desired.next_order_time(view, certificate) - view.now).total_seconds()
-            if certificate.id not in under_way and rest <= 0:
-                under_way[certificate.id] = group.create_task(
+            remaining = (desired.next_order_time(view, certificate) - view.now).total_seconds()
+            if certificate.id not in running and remaining <= 0:
+                running[certificate.id] = group.create_task(
                     self._obtain_certificate(certificate.id), name="get a certificate"
                 )
-            elif rest > 0:
-                pause = min(pause, rest)
-                if certificate.chain and certificate.id not in under_way and self._claim_ari_check(certificate.id):
-                    under_way[certificate.id] = group.create_task(
+            elif remaining > 0:
+                delay = min(delay, remaining)
+                if certificate.chain and certificate.id not in running and self._claim_ari_check(certificate.id):
+                    running[certificate.id] = group.create_task(
                         self._check_renewal_info(certificate), name="ask for advice"
                     )
         with suppress(TimeoutError):
-            async with asyncio.timeout(pause):
+            async with asyncio.timeout(delay):
                 await self._changed.wait()
 
     def _claim_ari_check(self, id: str) -> bool:
@@ -118,13 +118,17 @@ class CertificateController:
             await issuing.issue(self._store, self._vault, certificate, names)
         except AcmeError as error:
             log.warning("no certificate yet", names=names, reason=error.message)
-            now, why = self._store.view().now, (error.message, error.failed_names, error.retry_after)
-            await update_certificate(self._store, certificate.id, lambda one: desired.record_failure(one, now, *why))
+            now, failure = self._store.view().now, (error.message, error.failed_names, error.retry_after)
+            await update_certificate(
+                self._store, certificate.id, lambda cert: desired.record_failure(cert, now, *failure)
+            )
 
 
-def _has_node_support_changed(changed: ObjectChange) -> bool:
+def _has_node_support_changed(change: ObjectChange) -> bool:
     """Return whether a node's role or features changed, which may mean that all managers can now read certificate records."""
-    known = [
-        (one.spec.role, one.description.task_fields) for one in (changed.before, changed.after) if isinstance(one, Node)
+    states = [
+        (node.spec.role, node.description.task_fields)
+        for node in (change.before, change.after)
+        if isinstance(node, Node)
     ]
-    return known[:1] != known[1:]
+    return states[:1] != states[1:]

@@ -33,40 +33,39 @@ SHORT_LIFETIME = timedelta(days=10)  # up to this lifetime, renew at 1/2; above 
 
 def required_hostnames(view: View) -> list[str]:
     """Return all hostnames that need an ACME certificate."""
-    return acme_hostnames(
-        address for service in services_with_routes(view) for address in explicit_routes(service.spec)
-    )
+    return acme_hostnames(route for service in services_with_routes(view) for route in explicit_routes(service.spec))
 
 
 def reconcile_certificates(view: View) -> Iterator[Change]:
     """Yield the changes that add missing certificates and delete unneeded ones, unless a manager is too old to read them."""
     if find_outdated_manager(view, WEB):
         return
-    wanted, known = required_hostnames(view), [*view.all(WebCertificate)]
-    for certificate in known:
-        if not names_still_needed(certificate, wanted):
+    required, existing = required_hostnames(view), [*view.all(WebCertificate)]
+    for certificate in existing:
+        if not names_still_needed(certificate, required):
             yield Delete(certificate)
     missing = [
-        name for name in wanted if not any(covers_hostname(certificate.spec.names, name) for certificate in known)
+        name for name in required if not any(covers_hostname(certificate.spec.names, name) for certificate in existing)
     ]
     wildcards = {name.removeprefix("*.") for name in missing if name.startswith("*.")}
     missing = [name for name in missing if name.startswith("*.") or name.partition(".")[2] not in wildcards]
     for domain in sorted({*map(registered_domain, missing)}):
-        together = [name for name in missing if registered_domain(name) == domain]
-        for first in range(0, len(together), MAX_NAMES_PER_CERTIFICATE):
-            yield Put(_new_certificate(together[first : first + MAX_NAMES_PER_CERTIFICATE]))
+        names = [name for name in missing if registered_domain(name) == domain]
+        for start in range(0, len(names), MAX_NAMES_PER_CERTIFICATE):
+            yield Put(_new_certificate(names[start : start + MAX_NAMES_PER_CERTIFICATE]))
 
 
-def _new_certificate(together: list[str]) -> WebCertificate:
-    return WebCertificate(id=object_id(), spec=WebCertificateSpec(name=together[0], names=together))
+def _new_certificate(names: list[str]) -> WebCertificate:
+    return WebCertificate(id=object_id(), spec=WebCertificateSpec(name=names[0], names=names))
 
 
-def names_still_needed(certificate: WebCertificate, wanted: Collection[str]) -> list[str]:
+def names_still_needed(certificate: WebCertificate, required: Collection[str]) -> list[str]:
     """Return the certificate's names that are still needed, either directly or as a wildcard that covers a needed name."""
     return [
         name
         for name in certificate.spec.names
-        if name in wanted or (name.startswith("*.") and any(other.partition(".")[2] == name[2:] for other in wanted))
+        if name in required
+        or (name.startswith("*.") and any(other.partition(".")[2] == name[2:] for other in required))
     ]
 
 
@@ -81,12 +80,12 @@ def next_order_time(view: View, certificate: WebCertificate) -> datetime:
     if certificate.chain:
         return at
     domain = registered_domain(certificate.spec.name)
-    given = sorted(
-        one.since
-        for one in view.all(WebCertificate)
-        if one.chain and registered_domain(one.spec.name) == domain and one.since > view.now - WEEK
+    issued = sorted(
+        other.since
+        for other in view.all(WebCertificate)
+        if other.chain and registered_domain(other.spec.name) == domain and other.since > view.now - WEEK
     )
-    return max(at, given[-MAX_CERTIFICATES_PER_WEEK] + WEEK) if len(given) >= MAX_CERTIFICATES_PER_WEEK else at
+    return max(at, issued[-MAX_CERTIFICATES_PER_WEEK] + WEEK) if len(issued) >= MAX_CERTIFICATES_PER_WEEK else at
 
 
 def record_issuance(
@@ -94,12 +93,12 @@ def record_issuance(
     names: list[str],
     chain: str,
     sealed_key: bytes,
-    life: tuple[datetime, datetime],
+    validity: tuple[datetime, datetime],
     renew_at: datetime | None,
 ) -> WebCertificate:
-    """Return the certificate with a new chain. `life` is its validity period, and `renew_at` is the CA's suggested renewal time."""
-    since, until = life
-    part = (until - since) / 2 if until - since <= SHORT_LIFETIME else (until - since) * 2 / 3
+    """Return the certificate with a new chain. `validity` is its validity period, and `renew_at` is the CA's suggested renewal time."""
+    since, until = validity
+    renew_after = (until - since) / 2 if until - since <= SHORT_LIFETIME else (until - since) * 2 / 3
     return replace(
         certificate,
         spec=WebCertificateSpec(name=names[0], names=names),
@@ -107,7 +106,7 @@ def record_issuance(
         sealed_key=sealed_key,
         since=since,
         until=until,
-        renew_at=renew_at or since + part,
+        renew_at=renew_at or since + renew_after,
         order=b"",
         failures=0,
         trouble="",
@@ -117,31 +116,31 @@ def record_issuance(
 def record_failure(
     certificate: WebCertificate,
     now: datetime,
-    trouble: str,
-    bad: Iterable[str] = (),
+    error: str,
+    failed: Iterable[str] = (),
     not_before: datetime | None = None,
 ) -> list[Change]:
     """Return the changes that record a failed order and schedule a retry.
 
-    Hostnames that failed validation (`bad`) move to a separate certificate, and the others are retried immediately.
+    Hostnames that failed validation (`failed`) move to a separate certificate, and the others are retried immediately.
     """
-    later = replace(
+    deferred = replace(
         certificate,
         order=b"",
         failures=certificate.failures + 1,
-        trouble=trouble,
+        trouble=error,
         next_try=max(now + backoff_delay(certificate.failures, MIN_RETRY_DELAY, MAX_RETRY_DELAY), not_before or now),
     )
-    good = [name for name in certificate.spec.names if name not in {*bad}]
-    if not good or len(good) == len(certificate.spec.names):
-        return [Put(later)]
-    apart = [name for name in certificate.spec.names if name not in good]
-    parted = replace(
-        later,
+    valid = [name for name in certificate.spec.names if name not in {*failed}]
+    if not valid or len(valid) == len(certificate.spec.names):
+        return [Put(deferred)]
+    invalid = [name for name in certificate.spec.names if name not in valid]
+    split = replace(
+        deferred,
         id=object_id(),
-        version=type(later.version)(),
-        spec=_new_certificate(apart).spec,
+        version=type(deferred.version)(),
+        spec=_new_certificate(invalid).spec,
         chain="",
         sealed_key=b"",
     )
-    return [Put(replace(certificate, spec=WebCertificateSpec(name=good[0], names=good), order=b"")), Put(parted)]
+    return [Put(replace(certificate, spec=WebCertificateSpec(name=valid[0], names=valid), order=b"")), Put(split)]

@@ -27,14 +27,14 @@ def challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[Calla
     `dns` is a provider name or the path of an executable on the managers. `settings` holds its options, plus `wait`, the
     propagation delay in seconds.
     """
-    kind = _exec_updater if dns.startswith("/") else _rfc2136_updater if dns == RFC_2136 else _lexicon_updater
-    change = kind(dns, settings)
+    factory = _exec_updater if dns.startswith("/") else _rfc2136_updater if dns == RFC_2136 else _lexicon_updater
+    update = factory(dns, settings)
     added: list[TxtRecord] = []
 
     def publish(records: Sequence[TxtRecord]) -> None:
         for record in records:
             added.append(record)
-            change("add", record)
+            update("add", record)
         time.sleep(float(settings.get("wait", DEFAULT_PROPAGATION_DELAY)))
 
     try:
@@ -42,7 +42,7 @@ def challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[Calla
     finally:
         for record in added:
             with suppress(AcmeError):  # a leftover record is harmless
-                change("remove", record)
+                update("remove", record)
 
 
 def _exec_updater(path: str, settings: Mapping[str, str]) -> RecordUpdater:
@@ -51,15 +51,15 @@ def _exec_updater(path: str, settings: Mapping[str, str]) -> RecordUpdater:
     def change(action: str, record: TxtRecord) -> None:
         env = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", **settings}
         try:
-            done = subprocess.run(
+            result = subprocess.run(
                 [path, action, *record], env=env, capture_output=True, timeout=EXEC_TIMEOUT, check=False
             )
         except (OSError, subprocess.TimeoutExpired) as error:
             raise AcmeError(f"{path} could not {action} the record {record[0]}: {error}") from None
-        if done.returncode:
-            said = (done.stderr or done.stdout).decode(errors="replace").strip()[-300:]
+        if result.returncode:
+            output = (result.stderr or result.stdout).decode(errors="replace").strip()[-300:]
             raise AcmeError(
-                f"{path} could not {action} the record {record[0]}: {said or f'exit code {done.returncode}'}"
+                f"{path} could not {action} the record {record[0]}: {output or f'exit code {result.returncode}'}"
             )
 
     return change
@@ -84,7 +84,7 @@ def _rfc2136_updater(_: str, settings: Mapping[str, str]) -> RecordUpdater:
                 update.add(name, TTL, "TXT", record[1])
             else:
                 update.delete(name, "TXT", record[1])
-            answer = dns.query.tcp(
+            response = dns.query.tcp(
                 update, settings["server"], timeout=DNS_UPDATE_TIMEOUT, port=int(settings.get("port", 53))
             )
         except KeyError as missing:
@@ -93,8 +93,10 @@ def _rfc2136_updater(_: str, settings: Mapping[str, str]) -> RecordUpdater:
             raise AcmeError(
                 f"{settings['server']} could not {action} the record {record[0]}: {error or type(error).__name__}"
             ) from None
-        if answer.rcode():
-            raise AcmeError(f"{settings['server']} refuses the record {record[0]}: {dns.rcode.to_text(answer.rcode())}")
+        if response.rcode():
+            raise AcmeError(
+                f"{settings['server']} refuses the record {record[0]}: {dns.rcode.to_text(response.rcode())}"
+            )
 
     return change
 
@@ -104,16 +106,16 @@ def _lexicon_updater(name: str, settings: Mapping[str, str]) -> RecordUpdater:
         from lexicon.client import Client  # slow to import and rarely needed
         from lexicon.config import ConfigResolver
 
-        own = {key: value for key, value in settings.items() if key not in ("wait", "zone")}
-        given = {
+        options = {key: value for key, value in settings.items() if key not in ("wait", "zone")}
+        config = {
             "provider_name": name,
             "domain": record[0].removeprefix("_acme-challenge."),
             "resolve_zone_name": True,
             **({"delegated": settings["zone"]} if "zone" in settings else {}),
-            name: own,
+            name: options,
         }
         try:
-            with Client(ConfigResolver().with_dict(given)) as client:  # type: ignore[no-untyped-call]
+            with Client(ConfigResolver().with_dict(config)) as client:  # type: ignore[no-untyped-call]
                 method = client.create_record if action == "add" else client.delete_record
                 method(rtype="TXT", name=record[0], content=record[1])
         except Exception as error:  # noqa: BLE001 each provider raises its own

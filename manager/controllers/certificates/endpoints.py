@@ -55,33 +55,33 @@ class WebSettingsApi(Endpoints):
         ]
 
     async def show(self, _: web.Request) -> web.Response:
-        known = get_web_config(self._context.store.view())
+        config = get_web_config(self._context.store.view())
         return http.json_response(
             {
-                "Directory": known.directory_url,
-                "Email": known.email,
-                "Profile": known.profile,
-                "Binding": known.binding,
-                "DNS": known.dns,
-                "Trusted": known.trusted,
-                "ProxyProtocol": known.proxy_protocol,
-                "Labels": "traefik" if known.traefik else "",
-                "Account": known.account,
+                "Directory": config.directory_url,
+                "Email": config.email,
+                "Profile": config.profile,
+                "Binding": config.binding,
+                "DNS": config.dns,
+                "Trusted": config.trusted,
+                "ProxyProtocol": config.proxy_protocol,
+                "Labels": "traefik" if config.traefik else "",
+                "Account": config.account,
             }
         )
 
     async def update(self, request: web.Request) -> web.Response:
-        wish = await http.read_json(request, WebSettingsRequest)
-        _check_settings(wish)
+        body = await http.read_json(request, WebSettingsRequest)
+        _check_settings(body)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             check_managers_support(view, WEB, "web addresses")
-            changed = [
-                Put(replace(cluster, web=_apply_settings(cluster.web, wish, self._context.vault)))
+            changes = [
+                Put(replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault)))
                 for cluster in view.all(Cluster)
             ]
-            services = () if wish.labels is None else traefik_setting_updates(view, count=wish.labels == "traefik")
-            return [*changed, *services], None
+            services = () if body.labels is None else traefik_setting_updates(view, count=body.labels == "traefik")
+            return [*changes, *services], None
 
         return await self._commit_and_respond(build)
 
@@ -90,67 +90,67 @@ class WebSettingsApi(Endpoints):
         name = request.query.get("name", "").strip().lower()
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            found = [one for one in view.all(WebCertificate) if covers_hostname(one.spec.names, name)]
-            if not found:
+            matches = [cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, name)]
+            if not matches:
                 raise NotFound(
                     f"there is no certificate for {name} from an authority: `shoal web ls` lists all addresses"
                 )
-            return [Put(replace(one, next_try=EPOCH, renew_at=EPOCH)) for one in found], None
+            return [Put(replace(cert, next_try=EPOCH, renew_at=EPOCH)) for cert in matches], None
 
         return await self._commit_and_respond(build)
 
 
-def _apply_settings(config: WebConfig, wish: WebSettingsRequest, vault: Vault) -> WebConfig:
+def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault) -> WebConfig:
     """Apply the request to `config`. Changing the CA or the external account binding discards the ACME account."""
-    plain: dict[str, Any] = {
+    fields: dict[str, Any] = {
         name: value
         for name in ("directory", "roots", "email", "profile", "binding", "dns", "trusted", "proxy_protocol")
-        if (value := getattr(wish, name)) is not None
+        if (value := getattr(request, name)) is not None
     }
-    if wish.binding is not None:
-        plain["sealed_binding_key"] = (
-            vault.seal(BINDING_KEY_SEAL_ID, wish.binding_key.encode()) if wish.binding else b""
+    if request.binding is not None:
+        fields["sealed_binding_key"] = (
+            vault.seal(BINDING_KEY_SEAL_ID, request.binding_key.encode()) if request.binding else b""
         )
-    if wish.dns is not None:
-        plain["sealed_dns"] = (
-            vault.seal(DNS_SETTINGS_SEAL_ID, msgspec.json.encode(wish.dns_settings)) if wish.dns else b""
+    if request.dns is not None:
+        fields["sealed_dns"] = (
+            vault.seal(DNS_SETTINGS_SEAL_ID, msgspec.json.encode(request.dns_settings)) if request.dns else b""
         )
-    if wish.labels is not None:
-        plain["traefik"] = wish.labels == "traefik"
-    changed = replace(config, **plain)
+    if request.labels is not None:
+        fields["traefik"] = request.labels == "traefik"
+    changed = replace(config, **fields)
     if (changed.directory, changed.binding) != (config.directory, config.binding):
         changed = replace(changed, account="", sealed_account_key=b"", thumbprint="")
     return changed
 
 
-def _check_settings(wish: WebSettingsRequest) -> None:
+def _check_settings(request: WebSettingsRequest) -> None:
     """Raise InvalidArgument if the requested settings are invalid."""
-    if wish.directory and not wish.directory.startswith("https://"):
+    if request.directory and not request.directory.startswith("https://"):
         raise InvalidArgument(
-            f"invalid authority {wish.directory!r}: the address of its directory begins with https://"
+            f"invalid authority {request.directory!r}: the address of its directory begins with https://"
         )
-    if wish.roots:
+    if request.roots:
         from cryptography import x509  # imported lazily to save memory
 
         try:
-            x509.load_pem_x509_certificates(wish.roots.encode())
+            x509.load_pem_x509_certificates(request.roots.encode())
         except ValueError:
             raise InvalidArgument(
                 "invalid roots of the authority: a PEM text with BEGIN CERTIFICATE is needed"
             ) from None
-    if wish.binding and not wish.binding_key:
-        raise InvalidArgument(f"account {wish.binding} needs its key, as the authority gave it")
-    if wish.dns and not wish.dns.startswith("/") and wish.dns not in (known := _dns_providers()):
+    if request.binding and not request.binding_key:
+        raise InvalidArgument(f"account {request.binding} needs its key, as the authority gave it")
+    if request.dns and not request.dns.startswith("/") and request.dns not in (providers := _dns_providers()):
         raise InvalidArgument(
-            f"unknown DNS provider {wish.dns!r}: use the path of a program, or one of {', '.join(known)}"
+            f"unknown DNS provider {request.dns!r}: use the path of a program, or one of {', '.join(providers)}"
         )
-    for network in wish.trusted or ():
+    for network in request.trusted or ():
         try:
             ip_network(network)
         except ValueError as error:
             raise InvalidArgument(f"invalid network {network!r}: {error}") from None
-    if wish.labels not in (None, *LABEL_FORMATS):
-        raise InvalidArgument(f"unknown labels {wish.labels!r}: traefik is known")
+    if request.labels not in (None, *LABEL_FORMATS):
+        raise InvalidArgument(f"unknown labels {request.labels!r}: traefik is known")
 
 
 def _dns_providers() -> list[str]:

@@ -43,32 +43,32 @@ class PendingOrder(msgspec.Struct, frozen=True):
 async def issue(store: Store, vault: Vault, certificate: WebCertificate, names: list[str]) -> None:
     """Obtain a certificate for `names` and store it. Raises AcmeError, or another ShoalError for failures local to this manager."""
     account = await _ensure_account(store, vault)
-    known = get_web_config(store.view())
+    config = get_web_config(store.view())
     order = _load_pending_order(vault, certificate, names)
     if order is None:
         key = acme_client.generate_key()
         order = PendingOrder(
-            names, await asyncio.to_thread(acme_client.create_order, account, names, key, known.profile), key
+            names, await asyncio.to_thread(acme_client.create_order, account, names, key, config.profile), key
         )
         sealed = vault.seal(certificate.id, msgspec.msgpack.encode(order))
-        await update_certificate(store, certificate.id, lambda one: [Put(replace(one, order=sealed))])
-    chain, advice = await asyncio.to_thread(_complete_order, account, order, _load_dns_settings(vault, known))
-    sealed_key, life = vault.seal(certificate.id, order.key), acme_client.validity_period(chain)
-    done = (order.names, chain, sealed_key, life, advice)
-    await update_certificate(store, certificate.id, lambda one: [Put(desired.record_issuance(one, *done))])
-    log.info("got a certificate", names=order.names, until=f"{life[1]:%Y-%m-%d %H:%M} UTC")
+        await update_certificate(store, certificate.id, lambda cert: [Put(replace(cert, order=sealed))])
+    chain, renew_at = await asyncio.to_thread(_complete_order, account, order, _load_dns_settings(vault, config))
+    sealed_key, validity = vault.seal(certificate.id, order.key), acme_client.validity_period(chain)
+    result = (order.names, chain, sealed_key, validity, renew_at)
+    await update_certificate(store, certificate.id, lambda cert: [Put(desired.record_issuance(cert, *result))])
+    log.info("got a certificate", names=order.names, until=f"{validity[1]:%Y-%m-%d %H:%M} UTC")
 
 
 async def advise(store: Store, vault: Vault, certificate: WebCertificate) -> None:
     """Renew earlier if the CA's renewal information requests it, as it does before a revocation. Raises AcmeError."""
-    known = get_web_config(store.view())
-    if not known.account:
+    config = get_web_config(store.view())
+    if not config.account:
         return
-    at = await asyncio.to_thread(acme_client.suggested_renewal_time, _load_account(vault, known), certificate.chain)
+    at = await asyncio.to_thread(acme_client.suggested_renewal_time, _load_account(vault, config), certificate.chain)
     # each response gives a different time within the same window
     if at is not None and at < certificate.renew_at - MIN_RENEWAL_ADVANCE:
         log.info("a certificate is renewed sooner", names=certificate.spec.names, at=f"{at:%Y-%m-%d %H:%M} UTC")
-        await update_certificate(store, certificate.id, lambda one: [Put(replace(one, renew_at=at))])
+        await update_certificate(store, certificate.id, lambda cert: [Put(replace(cert, renew_at=at))])
 
 
 def _load_pending_order(vault: Vault, certificate: WebCertificate, names: list[str]) -> PendingOrder | None:
@@ -95,36 +95,36 @@ async def _ensure_account(store: Store, vault: Vault) -> AcmeAccount:
 
     The key is committed before registration, so that a retry finds the same account at the CA.
     """
-    known = get_web_config(store.view())
-    if not known.sealed_account_key:
+    config = get_web_config(store.view())
+    if not config.sealed_account_key:
         key = acme_client.generate_key()
-        new = {
+        fields = {
             "sealed_account_key": vault.seal(ACCOUNT_KEY_SEAL_ID, key),
             "thumbprint": acme_client.thumbprint(key),
             "account": "",
         }
-        known = await update_web_config(store, lambda one: one if one.sealed_account_key else replace(one, **new))
+        config = await update_web_config(store, lambda web: web if web.sealed_account_key else replace(web, **fields))
         await asyncio.sleep(THUMBPRINT_PROPAGATION_DELAY)
-    account = _load_account(vault, known)
+    account = _load_account(vault, config)
     if account.url:
         return account
-    bound = vault.unseal(BINDING_KEY_SEAL_ID, known.sealed_binding_key).decode() if known.binding else ""
-    url = await asyncio.to_thread(acme_client.register_account, account, known.email, known.binding, bound)
+    binding_key = vault.unseal(BINDING_KEY_SEAL_ID, config.sealed_binding_key).decode() if config.binding else ""
+    url = await asyncio.to_thread(acme_client.register_account, account, config.email, config.binding, binding_key)
 
-    def with_account_url(one: WebConfig) -> WebConfig:
-        return replace(one, account=url) if one.sealed_account_key == known.sealed_account_key else one
+    def with_account_url(web: WebConfig) -> WebConfig:
+        return replace(web, account=url) if web.sealed_account_key == config.sealed_account_key else web
 
     await update_web_config(store, with_account_url)
     return replace(account, url=url)
 
 
-def _load_account(vault: Vault, known: WebConfig) -> AcmeAccount:
+def _load_account(vault: Vault, config: WebConfig) -> AcmeAccount:
     return AcmeAccount(
-        known.directory_url, vault.unseal(ACCOUNT_KEY_SEAL_ID, known.sealed_account_key), known.account, known.roots
+        config.directory_url, vault.unseal(ACCOUNT_KEY_SEAL_ID, config.sealed_account_key), config.account, config.roots
     )
 
 
-def _load_dns_settings(vault: Vault, known: WebConfig) -> tuple[str, Mapping[str, str]] | None:
-    if not known.dns:
+def _load_dns_settings(vault: Vault, config: WebConfig) -> tuple[str, Mapping[str, str]] | None:
+    if not config.dns:
         return None
-    return known.dns, msgspec.json.decode(vault.unseal(DNS_SETTINGS_SEAL_ID, known.sealed_dns), type=dict[str, str])
+    return config.dns, msgspec.json.decode(vault.unseal(DNS_SETTINGS_SEAL_ID, config.sealed_dns), type=dict[str, str])

@@ -19,9 +19,9 @@ ACCOUNT_KEY_SEAL_ID, BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID = (
 
 
 async def commit_with_retry(store: Store, changes: Callable[[View], Iterable[Change]]) -> None:
-    while made := [*changes(store.view())]:
+    while batch := [*changes(store.view())]:
         try:
-            await store.commit(made, leading=True)
+            await store.commit(batch, leading=True)
             return
         except VersionConflict:
             continue
@@ -29,12 +29,12 @@ async def commit_with_retry(store: Store, changes: Callable[[View], Iterable[Cha
 
 async def update_certificate(store: Store, id: str, change: Callable[[WebCertificate], Iterable[Change]]) -> None:
     """Commit `change` to a certificate, unless it has been deleted."""
-    await commit_with_retry(store, lambda view: change(known) if (known := view.get(WebCertificate, id)) else ())
+    await commit_with_retry(store, lambda view: change(cert) if (cert := view.get(WebCertificate, id)) else ())
 
 
 async def update_web_config(store: Store, change: Callable[[WebConfig], WebConfig]) -> WebConfig:
     """Commit `change` to the cluster's web configuration and return the result."""
-    await commit_with_retry(store, lambda view: [Put(replace(one, web=change(one.web))) for one in view.all(Cluster)])
+    await commit_with_retry(store, lambda view: [Put(replace(c, web=change(c.web))) for c in view.all(Cluster)])
     return get_web_config(store.view())
 
 

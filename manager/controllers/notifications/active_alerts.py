@@ -40,11 +40,11 @@ class AlertTracker:
         """Return the active alerts by key."""
         view = self._context.store.view()
         self._evaluate_services(view)
-        found = [*cluster_alerts(view, self._context.group.votes)]
-        for part in (self._service_alerts, self._node_alerts):
-            found += [fault for faults in part.values() for fault in faults]
+        active = [*cluster_alerts(view, self._context.group.votes)]
+        for source in (self._service_alerts, self._node_alerts):
+            active += [alert for alerts in source.values() for alert in alerts]
         # for duplicate keys, the first alert is the most severe and wins
-        return {fault.key: fault for fault in reversed(found)}
+        return {alert.key: alert for alert in reversed(active)}
 
     def reporting_nodes(self) -> Collection[str]:
         """Return the names of the nodes that have reported their findings."""
@@ -62,34 +62,33 @@ class AlertTracker:
 
     async def watch_store(self) -> None:
         async for event in self._events:
-            for changed in event.changes:
-                self._dirty_service_ids |= dict.fromkeys(_affected_service_ids(self._context.store.view(), changed))
+            for change in event.changes:
+                self._dirty_service_ids |= dict.fromkeys(_affected_service_ids(self._context.store.view(), change))
 
     async def poll_nodes(self) -> None:
-        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
+        semaphore = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         while True:
             nodes = [*self._context.store.view().all(Node)]
             self._node_alerts = {node.id: self._node_alerts[node.id] for node in nodes if node.id in self._node_alerts}
-            await asyncio.gather(*(self._poll_node(node, free) for node in nodes if node.status.state != "down"))
+            await asyncio.gather(*(self._poll_node(node, semaphore) for node in nodes if node.status.state != "down"))
             await asyncio.sleep(NODE_POLL_INTERVAL)
 
-    async def _poll_node(self, node: Node, free: asyncio.Semaphore) -> None:
-        async with free:
-            answer = await request_node_report(self._context, node, wire.NetworkRequest(id="", whole=True))
-        if isinstance(answer, wire.NetworkReport) and answer.ended:
-            self._node_alerts[node.id] = node_alerts(node, answer.findings)
+    async def _poll_node(self, node: Node, semaphore: asyncio.Semaphore) -> None:
+        async with semaphore:
+            report = await request_node_report(self._context, node, wire.NetworkRequest(id="", whole=True))
+        if isinstance(report, wire.NetworkReport) and report.ended:
+            self._node_alerts[node.id] = node_alerts(node, report.findings)
 
 
 def _needs_attention(view: View, service: Service) -> bool:
     return assess_health(view, service).state != HEALTHY or awaits_approval(service) or bool(last_run_error(service))
 
 
-def _affected_service_ids(view: View, changed: ObjectChange) -> Iterator[str]:
-    """Yield the IDs of the services that a change affects."""
-    match changed.object:
+def _affected_service_ids(view: View, change: ObjectChange) -> Iterator[str]:
+    match change.object:
         case Service(id=id) | Task(service_id=id):
             yield id
-        case Node(id=id) if _node_state(changed.before) != _node_state(changed.after):
+        case Node(id=id) if _node_state(change.before) != _node_state(change.after):
             yield from (task.service_id for task in view.find(Task, "node", id))
 
 

@@ -41,58 +41,63 @@ _RESOLUTION_MESSAGES = {
 
 def cluster_alerts(view: View, votes: bool) -> Iterator[Alert]:
     """Yield the cluster-wide alerts. `votes` is true if the managers use Raft instead of etcd."""
-    known = ClusterState(view, votes=votes)
+    state = ClusterState(view, votes=votes)
     for check in (quorum, nodes, certificates, web, accounts):
-        yield from _alerts_from_findings(check(known))
+        yield from _alerts_from_findings(check(state))
 
 
 def service_alerts(view: View, service: Service) -> Iterator[Alert]:
-    for found in service_findings(view, service):
-        yield _alert_from_finding(found, service.spec.name, stack_name_of(service))
+    for finding in service_findings(view, service):
+        yield _alert_from_finding(finding, service.spec.name, stack_name_of(service))
 
 
 def node_alerts(node: Node, findings: Iterable[Finding]) -> list[Alert]:
     """Return the alerts for the findings that a node reported."""
-    about = node_name(node)
+    subject = node_name(node)
     return [
-        _alert_from_finding(found, about)
-        for found in sort_findings(findings)
-        if found.topic in NODE_TOPICS and _is_alertable(found)
+        _alert_from_finding(finding, subject)
+        for finding in sort_findings(findings)
+        if finding.topic in NODE_TOPICS and _is_alertable(finding)
     ]
 
 
-def resolution_message(view: View, fault: Alert, examined: Collection[str]) -> str:
+def resolution_message(view: View, alert: Alert, reporting: Collection[str]) -> str:
     """Describe how an inactive alert was resolved, or return "" if that is not confirmed yet.
 
-    `examined` holds the names of the nodes that have reported their findings.
+    `reporting` holds the names of the nodes that have reported their findings.
     """
-    if fault.topic in SERVICE_TOPICS:
-        service = next(iter(view.find(Service, "name", fault.about)), None)
+    if alert.topic in SERVICE_TOPICS:
+        service = next(iter(view.find(Service, "name", alert.about)), None)
         if service is None:
-            return f"service {fault.about} was removed"
-        if fault.topic == UPDATES:
-            return "" if awaits_approval(service) else f"the update of service {fault.about} waits for nobody any more"
-        well = assess_health(view, service).state == HEALTHY and not last_run_error(service)
-        return f"service {fault.about} is well again" if well else ""
-    if not fault.about:
-        return _RESOLUTION_MESSAGES[fault.topic]
-    node = next(iter(view.find(Node, "hostname", fault.about)), None)
+            return f"service {alert.about} was removed"
+        if alert.topic == UPDATES:
+            return "" if awaits_approval(service) else f"the update of service {alert.about} waits for nobody any more"
+        healthy = assess_health(view, service).state == HEALTHY and not last_run_error(service)
+        return f"service {alert.about} is well again" if healthy else ""
+    if not alert.about:
+        return _RESOLUTION_MESSAGES[alert.topic]
+    node = next(iter(view.find(Node, "hostname", alert.about)), None)
     if node is None:
-        return f"node {fault.about} was removed"
-    known = node.status.state == "ready" if fault.topic in (NODES, WEB) else fault.about in examined
-    return f"node {fault.about}: {_RESOLUTION_MESSAGES[fault.topic]}" if known else ""
+        return f"node {alert.about} was removed"
+    confirmed = node.status.state == "ready" if alert.topic in (NODES, WEB) else alert.about in reporting
+    return f"node {alert.about}: {_RESOLUTION_MESSAGES[alert.topic]}" if confirmed else ""
 
 
 def _alerts_from_findings(findings: Iterable[Finding]) -> Iterator[Alert]:
-    return (_alert_from_finding(found, found.node) for found in findings if _is_alertable(found))
+    return (_alert_from_finding(finding, finding.node) for finding in findings if _is_alertable(finding))
 
 
-def _is_alertable(found: Finding) -> bool:
-    return found.level in (ERROR, WARNING)
+def _is_alertable(finding: Finding) -> bool:
+    return finding.level in (ERROR, WARNING)
 
 
-def _alert_from_finding(found: Finding, about: str, stack: str = "") -> Alert:
-    text = f"node {about}: {found.text}" if about and found.topic not in SERVICE_TOPICS else found.text
+def _alert_from_finding(finding: Finding, subject: str, stack: str = "") -> Alert:
+    text = f"node {subject}: {finding.text}" if subject and finding.topic not in SERVICE_TOPICS else finding.text
     return Alert(
-        topic=found.topic, about=about, stack=stack, level=found.level, text=text[:_MAX_TEXT_LENGTH], next=found.next
+        topic=finding.topic,
+        about=subject,
+        stack=stack,
+        level=finding.level,
+        text=text[:_MAX_TEXT_LENGTH],
+        next=finding.next,
     )

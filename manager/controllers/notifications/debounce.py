@@ -24,17 +24,17 @@ class AlertDebouncer:
         self._last_seen: dict[str, float] = {}
         self._expired: set[str] = set()
 
-    def observe(self, there: Collection[str], told: Iterable[str], now: float, after: float) -> set[str]:
-        """Record the active alerts (`there`) and the stored ones (`told`). Return those inactive for at least `after` seconds."""
-        for key in there:
+    def observe(self, active: Collection[str], stored: Iterable[str], now: float, after: float) -> set[str]:
+        """Record the keys of the active and the stored alerts. Return those inactive for at least `after` seconds."""
+        for key in active:
             if key not in self._last_seen or key in self._expired:
                 self._first_seen[key] = now
             self._last_seen[key] = now
-        for key in told:
+        for key in stored:
             self._last_seen.setdefault(key, now)  # may have been stored by the previous leader
             self._first_seen.setdefault(key, now)
-        self._expired = {key for key, at in self._last_seen.items() if key not in there and now - at >= after}
-        for key in self._expired.difference(told):
+        self._expired = {key for key, at in self._last_seen.items() if key not in active and now - at >= after}
+        for key in self._expired.difference(stored):
             del self._first_seen[key], self._last_seen[key]
         return self._expired
 
@@ -44,61 +44,59 @@ class AlertDebouncer:
 
 def debounce_alerts(
     receiver: Receiver,
-    faults: Mapping[str, Alert],
-    sight: AlertDebouncer,
-    end: Callable[[Alert], str],
+    alerts: Mapping[str, Alert],
+    debouncer: AlertDebouncer,
+    resolution: Callable[[Alert], str],
     at: datetime,
     now: float,
 ) -> dict[str, Alert]:
-    """Return the receiver's stored alerts, updated from the active `faults`.
+    """Return the receiver's stored alerts, updated from the active `alerts`.
 
-    `end` returns an alert's resolution message, or "" if it may not be resolved yet. `now` is on the clock of `sight`.
+    `resolution` returns an alert's resolution message, or "" if it may not be resolved yet. `now` is on the clock of `debouncer`.
     """
     after = receiver.spec.after / SECOND
-    there = {key: fault for key, fault in faults.items() if _is_subscribed(receiver.spec, fault)}
-    gone = sight.observe(there, receiver.faults, now, after)
-    known = dict(receiver.faults)
-    for key in gone & known.keys():
-        if not known[key].end and (text := end(known[key])):
-            known[key] = replace(known[key], end=text)
-    for key, fault in there.items():
-        age = sight.age(key, now)
+    active = {key: alert for key, alert in alerts.items() if _is_subscribed(receiver.spec, alert)}
+    expired = debouncer.observe(active, receiver.faults, now, after)
+    stored = dict(receiver.faults)
+    for key in expired & stored.keys():
+        if not stored[key].end and (text := resolution(stored[key])):
+            stored[key] = replace(stored[key], end=text)
+    for key, alert in active.items():
+        age = debouncer.age(key, now)
         if (
             age >= after
-            and _is_new_or_escalated(known.get(key), fault)
-            and (key in known or len(known) < MAX_ALERTS_PER_RECEIVER)
+            and _is_new_or_escalated(stored.get(key), alert)
+            and (key in stored or len(stored) < MAX_ALERTS_PER_RECEIVER)
         ):
-            known[key] = replace(fault, since=at - timedelta(seconds=age))
-    return known
+            stored[key] = replace(alert, since=at - timedelta(seconds=age))
+    return stored
 
 
-def _is_subscribed(spec: ReceiverSpec, fault: Alert) -> bool:
-    return (not spec.topics or fault.topic in spec.topics) and (not spec.stacks or fault.stack in spec.stacks)
+def _is_subscribed(spec: ReceiverSpec, alert: Alert) -> bool:
+    return (not spec.topics or alert.topic in spec.topics) and (not spec.stacks or alert.stack in spec.stacks)
 
 
-def _is_new_or_escalated(before: Alert | None, now: Alert) -> bool:
-    """Return whether the alert is new or has become more severe."""
-    return before is None or (not before.end and LEVELS.index(now.level) < LEVELS.index(before.level))
+def _is_new_or_escalated(previous: Alert | None, alert: Alert) -> bool:
+    return previous is None or (not previous.end and LEVELS.index(alert.level) < LEVELS.index(previous.level))
 
 
 def pending_alerts(receiver: Receiver) -> dict[str, Alert]:
     """Return the alerts whose firing or resolution has not been delivered yet."""
-    return {key: fault for key, fault in receiver.faults.items() if not fault.told or fault.end}
+    return {key: alert for key, alert in receiver.faults.items() if not alert.told or alert.end}
 
 
 def mark_delivered(receiver: Receiver, said: Mapping[str, Alert]) -> Receiver:
     """Record that the alerts in `said` were delivered. Those that resolved or escalated during delivery remain pending."""
-    known = dict(receiver.faults)
-    for key, fault in said.items():
-        now = known.get(key)
-        if now == fault and fault.end:
-            del known[key]
-        elif now is not None and now.level == fault.level:
-            known[key] = replace(now, told=True)
-    return replace(receiver, faults=known, trouble="", failing_since=EPOCH)
+    stored = dict(receiver.faults)
+    for key, alert in said.items():
+        current = stored.get(key)
+        if current == alert and alert.end:
+            del stored[key]
+        elif current is not None and current.level == alert.level:
+            stored[key] = replace(current, told=True)
+    return replace(receiver, faults=stored, trouble="", failing_since=EPOCH)
 
 
 def mark_delivery_failed(receiver: Receiver, trouble: str, at: datetime) -> Receiver:
-    """Record a failed delivery."""
     since = receiver.failing_since if receiver.trouble else at
     return replace(receiver, trouble=trouble, failing_since=since)

@@ -39,28 +39,28 @@ async def send_notification(form: str, target: Destination, message: Notificatio
         raise Unavailable(_sanitize(target, error.message, 2 * _MAX_RESPONSE_LENGTH)) from None
 
 
-def _sanitize(target: Destination, text: str, longest: int = _MAX_RESPONSE_LENGTH) -> str:
-    return sanitize_line(target.redact(text))[:longest]
+def _sanitize(target: Destination, text: str, max_length: int = _MAX_RESPONSE_LENGTH) -> str:
+    return sanitize_line(target.redact(text))[:max_length]
 
 
 async def _send_http(form: str, target: Destination, message: Notification) -> str:
     url, content = build_http_request(form, target, message)
     headers = {"Content-Type": "application/json", "User-Agent": "shoal", **_auth_header(target)}
     connector = aiohttp.TCPConnector(ssl=tls_trust.system_client_context())
-    limit = aiohttp.ClientTimeout(total=SEND_TIMEOUT)
+    timeout = aiohttp.ClientTimeout(total=SEND_TIMEOUT)
     async with (
-        aiohttp.ClientSession(connector=connector, timeout=limit) as session,
+        aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
         session.post(
             url.with_user(None), data=msgspec.json.encode(content), headers=headers, allow_redirects=False
         ) as response,
     ):
-        said = (await read_prefix(response.content, 4 * _MAX_RESPONSE_LENGTH)).decode(errors="replace")
+        body = (await read_prefix(response.content, 4 * _MAX_RESPONSE_LENGTH)).decode(errors="replace")
         if response.status in range(300, 400):
-            said = "it leads to another address, which is not followed: give that one"
-        answer = f"{response.status} {response.reason or ''}: {said}".rstrip(": ")
+            body = "it leads to another address, which is not followed: give that one"
+        summary = f"{response.status} {response.reason or ''}: {body}".rstrip(": ")
     if response.status not in range(200, 300):
-        raise Unavailable(f"{display_address(target)} refused the message: {answer}")
-    return answer
+        raise Unavailable(f"{display_address(target)} refused the message: {summary}")
+    return summary
 
 
 def _auth_header(target: Destination) -> dict[str, str]:
@@ -103,10 +103,10 @@ def _smtp_session(url: URL) -> Iterator[smtplib.SMTP]:
         yield smtp
 
 
-def _check_smtp_reply(target: Destination, answer: tuple[int, bytes]) -> str:
+def _check_smtp_reply(target: Destination, reply: tuple[int, bytes]) -> str:
     """Format an SMTP reply. Raises Unavailable if it is a rejection."""
-    code, text = answer
-    said = f"{code} {text.decode(errors='replace')}"
+    code, text = reply
+    summary = f"{code} {text.decode(errors='replace')}"
     if code not in (_SMTP_OK, _SMTP_OK + 1):
-        raise Unavailable(f"{display_address(target)} refused the mail: {said}")
-    return said
+        raise Unavailable(f"{display_address(target)} refused the mail: {summary}")
+    return summary

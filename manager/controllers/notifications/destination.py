@@ -65,31 +65,31 @@ def validate_destination(target: Destination, form: str) -> tuple[Destination, s
     if max(len(target.address), len(target.password)) > MAX_FIELD_LENGTH:
         raise InvalidArgument(f"an address and a password have at most {MAX_FIELD_LENGTH} characters")
     url = _parse_address(target.address)
-    found = form or detect_format(url)
-    if found not in NOTIFICATION_FORMATS:
+    resolved = form or detect_format(url)
+    if resolved not in NOTIFICATION_FORMATS:
         raise InvalidArgument(
-            f"invalid form {found!r} of messages: it is {', '.join(NOTIFICATION_FORMATS[:-1])} or {NOTIFICATION_FORMATS[-1]}"
+            f"invalid form {resolved!r} of messages: it is {', '.join(NOTIFICATION_FORMATS[:-1])} or {NOTIFICATION_FORMATS[-1]}"
         )
-    if (found == MAIL) != url.scheme.startswith("smtp"):
+    if (resolved == MAIL) != url.scheme.startswith("smtp"):
         raise InvalidArgument("mail needs an address that begins with smtp:// or smtps://, all else one with https://")
-    if found == MAIL:
+    if resolved == MAIL:
         _check_mail(target)
     elif target.sender or target.to:
         raise InvalidArgument("a sender and people to write to are for mail: this address is none of a mail server")
-    if found == NTFY and not url.name:
+    if resolved == NTFY and not url.name:
         raise InvalidArgument("the address of ntfy ends with a topic: https://ntfy.sh/TOPIC")
-    if found == SLACK and _is_discord(url):
-        return msgspec.structs.replace(target, address=str(url / "slack")), found
-    return target, found
+    if resolved == SLACK and _is_discord(url):
+        return msgspec.structs.replace(target, address=str(url / "slack")), resolved
+    return target, resolved
 
 
 def _parse_address(address: str) -> URL:
     try:
         url = URL(address)
-        good = url.scheme in DEFAULT_PORTS and url.host and url.port != 0
+        valid = url.scheme in DEFAULT_PORTS and url.host and url.port != 0
     except ValueError:
-        good = False
-    if not good or not address.isprintable() or " " in address:
+        valid = False
+    if not valid or not address.isprintable() or " " in address:
         raise InvalidArgument("invalid address: it is https://HOST/PATH, or for mail smtp://HOST:PORT")
     return url
 

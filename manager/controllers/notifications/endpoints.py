@@ -58,8 +58,8 @@ class ReceiversApi(Endpoints):
         ]
 
     async def list(self, _: web.Request) -> web.Response:
-        found = sorted(self._context.view.all(Receiver), key=lambda receiver: receiver.spec.name)
-        return http.json_response([_receiver_json(receiver) for receiver in found])
+        receivers = sorted(self._context.view.all(Receiver), key=lambda receiver: receiver.spec.name)
+        return http.json_response([_receiver_json(receiver) for receiver in receivers])
 
     async def inspect(self, request: web.Request) -> web.Response:
         return http.json_response(
@@ -67,15 +67,15 @@ class ReceiversApi(Endpoints):
         )
 
     async def create(self, request: web.Request) -> web.Response:
-        wish = await http.read_json(request, CreateReceiverRequest)
-        target = Destination(address=wish.address, password=wish.password, sender=wish.sender, to=wish.to)
-        target, form = validate_destination(target, wish.form)
+        body = await http.read_json(request, CreateReceiverRequest)
+        target = Destination(address=body.address, password=body.password, sender=body.sender, to=body.to)
+        target, form = validate_destination(target, body.form)
         spec = _validate_spec(
-            ReceiverSpec(name=wish.name, form=form, topics=wish.topics, stacks=wish.stacks, after=wish.after)
+            ReceiverSpec(name=body.name, form=form, topics=body.topics, stacks=body.stacks, after=body.after)
         )
         id = object_id()
         sealed = self._context.vault.seal(id, msgspec.msgpack.encode(target))
-        made = Receiver(id=id, spec=spec, server=display_address(target), sealed=sealed)
+        receiver = Receiver(id=id, spec=spec, server=display_address(target), sealed=sealed)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             if view.find(Receiver, "name", spec.name):
@@ -84,7 +84,7 @@ class ReceiversApi(Endpoints):
             if view.count(Receiver) >= MAX_RECEIVERS:
                 raise Conflict(f"there are {MAX_RECEIVERS} receivers already, and no more are possible: remove one")
             check_managers_support(view, RECEIVERS, "receivers of messages")
-            return [Put(made)], None
+            return [Put(receiver)], None
 
         await self._context.transact(build)
         return http.json_response({"ID": id}, 201)
@@ -100,8 +100,10 @@ class ReceiversApi(Endpoints):
         receiver = require_object(self._context.view, Receiver, request.match_info["name"])
         cluster, node, now = notification_origin(self._context)
         message = build_test_notification(receiver.spec.name, cluster, node, now)
-        answer = await send_notification(receiver.spec.form, unseal_destination(self._context.vault, receiver), message)
-        return http.json_response({"Node": node, "Answer": answer})
+        response = await send_notification(
+            receiver.spec.form, unseal_destination(self._context.vault, receiver), message
+        )
+        return http.json_response({"Node": node, "Answer": response})
 
 
 def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
@@ -119,7 +121,7 @@ def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
 
 
 def _receiver_json(receiver: Receiver) -> serializers.Json:
-    plain = serializers.to_json(replace(receiver, sealed=b"", faults={}))
-    faults = [fault for fault in receiver.faults.values() if not fault.end]
-    shown = {"Server": receiver.server, "Trouble": receiver.trouble, "Faults": msgspec.to_builtins(faults)}
-    return plain | shown | ({"FailingSince": receiver.failing_since} if receiver.failing_since != EPOCH else {})
+    fields = serializers.to_json(replace(receiver, sealed=b"", faults={}))
+    alerts = [alert for alert in receiver.faults.values() if not alert.end]
+    status = {"Server": receiver.server, "Trouble": receiver.trouble, "Faults": msgspec.to_builtins(alerts)}
+    return fields | status | ({"FailingSince": receiver.failing_since} if receiver.failing_since != EPOCH else {})

@@ -59,24 +59,26 @@ def build_test_notification(receiver: str, cluster: str, node: str, at: datetime
     )
 
 
-def build_notification(receiver: str, said: Mapping[str, Alert], cluster: str, node: str, at: datetime) -> Notification:
-    """Build the notification for the new and resolved alerts in `said`. `receiver` is the receiver's ID."""
-    faults = [fault for fault in said.values() if not fault.told]
-    healed = [fault for fault in said.values() if fault.end]
-    lines = [*_firing_lines(faults), *_resolved_lines(healed)]
-    count = len({fault.key for fault in (*faults, *healed)}) - 1
-    more = f" (and {count} more)" if count else ""
-    first = faults[0].text if faults else healed[0].end
+def build_notification(
+    receiver: str, alerts: Mapping[str, Alert], cluster: str, node: str, at: datetime
+) -> Notification:
+    """Build the notification for the new and resolved alerts in `alerts`. `receiver` is the receiver's ID."""
+    firing = [alert for alert in alerts.values() if not alert.told]
+    resolved = [alert for alert in alerts.values() if alert.end]
+    lines = [*_firing_lines(firing), *_resolved_lines(resolved)]
+    count = len({alert.key for alert in (*firing, *resolved)}) - 1
+    suffix = f" (and {count} more)" if count else ""
+    first = firing[0].text if firing else resolved[0].end
     return Notification(
-        id=_notification_id(receiver, *((fault.key, fault.since, fault.level, fault.end) for fault in said.values())),
-        type="fault" if faults else "healed",
+        id=_notification_id(receiver, *((alert.key, alert.since, alert.level, alert.end) for alert in alerts.values())),
+        type="fault" if firing else "healed",
         cluster=cluster,
         node=node,
         time=at,
-        title=_single_line(f"Shoal: {first}", _MAX_TITLE_LENGTH - len(more)) + more,
+        title=_single_line(f"Shoal: {first}", _MAX_TITLE_LENGTH - len(suffix)) + suffix,
         text="\n".join(lines),
-        faults=faults,
-        healed=healed,
+        faults=firing,
+        healed=resolved,
     )
 
 
@@ -84,25 +86,25 @@ def _notification_id(*parts: object) -> str:
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:24]
 
 
-def _firing_lines(faults: Sequence[Alert]) -> Iterator[str]:
-    for fault in faults[:MAX_LISTED_ALERTS]:
-        yield _single_line(fault.text)
-        if fault.next:
-            yield f"  next: {_single_line(fault.next)}"
-    if len(faults) > MAX_LISTED_ALERTS:
-        yield f"and {len(faults) - MAX_LISTED_ALERTS} more faults: `shoal doctor` names them"
+def _firing_lines(alerts: Sequence[Alert]) -> Iterator[str]:
+    for alert in alerts[:MAX_LISTED_ALERTS]:
+        yield _single_line(alert.text)
+        if alert.next:
+            yield f"  next: {_single_line(alert.next)}"
+    if len(alerts) > MAX_LISTED_ALERTS:
+        yield f"and {len(alerts) - MAX_LISTED_ALERTS} more faults: `shoal doctor` names them"
 
 
-def _resolved_lines(healed: Sequence[Alert]) -> Iterator[str]:
-    for fault in healed[:MAX_LISTED_ALERTS]:
-        yield _single_line(fault.end)
-    if len(healed) > MAX_LISTED_ALERTS:
-        yield f"and {len(healed) - MAX_LISTED_ALERTS} more are over"
+def _resolved_lines(alerts: Sequence[Alert]) -> Iterator[str]:
+    for alert in alerts[:MAX_LISTED_ALERTS]:
+        yield _single_line(alert.end)
+    if len(alerts) > MAX_LISTED_ALERTS:
+        yield f"and {len(alerts) - MAX_LISTED_ALERTS} more are over"
 
 
-def _single_line(text: str, longest: int = 300) -> str:
+def _single_line(text: str, max_length: int = 300) -> str:
     line = sanitize_line(text)
-    return line if len(line) <= longest else line[: longest - 1] + "…"
+    return line if len(line) <= max_length else line[: max_length - 1] + "…"
 
 
 def build_http_request(form: str, target: Destination, message: Notification) -> tuple[URL, Any]:
@@ -115,23 +117,23 @@ def build_http_request(form: str, target: Destination, message: Notification) ->
 
 
 def _format_chat(message: Notification) -> str:
-    said = message.text.translate(_CHAT_ESCAPES)
-    said = said if len(said) <= _MAX_CHAT_LENGTH else said[: _MAX_CHAT_LENGTH - 1] + "…"
-    return f"Shoal, told by {_single_line(message.node).translate(_CHAT_ESCAPES)}:\n```\n{said}\n```"
+    text = message.text.translate(_CHAT_ESCAPES)
+    text = text if len(text) <= _MAX_CHAT_LENGTH else text[: _MAX_CHAT_LENGTH - 1] + "…"
+    return f"Shoal, told by {_single_line(message.node).translate(_CHAT_ESCAPES)}:\n```\n{text}\n```"
 
 
 def _build_ntfy_request(url: URL, message: Notification) -> tuple[URL, dict[str, Any]]:
     """Build an ntfy request. Its JSON API is at the root URL and takes the topic in the payload."""
     priority, tag = (4, "warning") if message.type == "fault" else (3, "white_check_mark")
-    text = {"title": message.title, "message": message.text[:_MAX_CHAT_LENGTH], "priority": priority, "tags": [tag]}
-    return url.parent, {"topic": url.name, **text}
+    fields = {"title": message.title, "message": message.text[:_MAX_CHAT_LENGTH], "priority": priority, "tags": [tag]}
+    return url.parent, {"topic": url.name, **fields}
 
 
 def build_email(target: Destination, message: Notification) -> bytes:
-    made = EmailMessage(policy=_EMAIL_POLICY)
-    made["From"], made["To"], made["Subject"] = target.sender, ", ".join(target.to), message.title
-    made["Date"] = format_datetime(message.time)
-    made["Message-ID"] = f"<{message.id}@shoal.invalid>"
-    made["Auto-Submitted"] = "auto-generated"
-    made.set_content(f"{message.text}\n\nTold by {_single_line(message.node)} of cluster {message.cluster}\n")
-    return made.as_bytes()
+    mail = EmailMessage(policy=_EMAIL_POLICY)
+    mail["From"], mail["To"], mail["Subject"] = target.sender, ", ".join(target.to), message.title
+    mail["Date"] = format_datetime(message.time)
+    mail["Message-ID"] = f"<{message.id}@shoal.invalid>"
+    mail["Auto-Submitted"] = "auto-generated"
+    mail.set_content(f"{message.text}\n\nTold by {_single_line(message.node)} of cluster {message.cluster}\n")
+    return mail.as_bytes()

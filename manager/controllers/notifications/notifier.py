@@ -70,87 +70,86 @@ class Notifier:
             await self._run_as_leader()
 
     async def _wait_for_receiver(self) -> None:
-        """Wait until a receiver exists."""
         events = self._store.watch()
         while not self._store.view().count(Receiver):
             await anext(events)
 
     async def _run_as_leader(self) -> None:
         """Track alerts and send notifications while this manager is the leader and a receiver exists."""
-        for known in (self._debouncers, self._next_send_time, self._failures):
-            known.clear()
-        troubled = AlertTracker(self._context)
+        for state in (self._debouncers, self._next_send_time, self._failures):
+            state.clear()
+        tracker = AlertTracker(self._context)
         async with asyncio.TaskGroup() as group:
-            work = [group.create_task(troubled.watch_store()), group.create_task(troubled.poll_nodes())]
-            under_way: dict[str, asyncio.Task[None]] = {}
+            watchers = [group.create_task(tracker.watch_store()), group.create_task(tracker.poll_nodes())]
+            running: dict[str, asyncio.Task[None]] = {}
             while self._store.is_leader() and (receivers := [*self._store.view().all(Receiver)]):
-                await self.record_alerts(receivers, troubled)
-                under_way = {id: task for id, task in under_way.items() if not task.done()}
+                await self.record_alerts(receivers, tracker)
+                running = {id: task for id, task in running.items() if not task.done()}
                 for receiver in self._store.view().all(Receiver):
-                    if receiver.id not in under_way and self._is_due(receiver):
-                        under_way[receiver.id] = group.create_task(self.notify(receiver), name="tell a receiver")
+                    if receiver.id not in running and self._is_due(receiver):
+                        running[receiver.id] = group.create_task(self.notify(receiver), name="tell a receiver")
                 await asyncio.sleep(POLL_INTERVAL)
-            for task in (*work, *under_way.values()):
+            for task in (*watchers, *running.values()):
                 task.cancel()
 
-    async def record_alerts(self, receivers: list[Receiver], troubled: AlertTracker) -> None:
+    async def record_alerts(self, receivers: list[Receiver], tracker: AlertTracker) -> None:
         """Debounce the active alerts for each receiver and commit the result."""
-        faults, examined, view, now = (
-            troubled.current_alerts(),
-            troubled.reporting_nodes(),
+        alerts, reporting, view, now = (
+            tracker.current_alerts(),
+            tracker.reporting_nodes(),
             self._store.view(),
             self._clock(),
         )
         for receiver in receivers:
-            sight = self._debouncers.setdefault(receiver.id, AlertDebouncer())
-            known = debounce_alerts(
-                receiver, faults, sight, lambda fault: resolution_message(view, fault, examined), view.now, now
+            debouncer = self._debouncers.setdefault(receiver.id, AlertDebouncer())
+            stored = debounce_alerts(
+                receiver, alerts, debouncer, lambda alert: resolution_message(view, alert, reporting), view.now, now
             )
-            if known != receiver.faults:
+            if stored != receiver.faults:
                 with suppress(ShoalError):  # retried on the next poll
-                    await self._store.commit([Put(replace(receiver, faults=known))], leading=True)
+                    await self._store.commit([Put(replace(receiver, faults=stored))], leading=True)
 
     def _is_due(self, receiver: Receiver) -> bool:
         return bool(pending_alerts(receiver)) and self._clock() >= self._next_send_time.get(receiver.id, 0.0)
 
     async def notify(self, receiver: Receiver) -> None:
         """Send all pending alerts in one notification. After a success, the next one waits for the receiver's `after` delay."""
-        said, trouble = pending_alerts(receiver), ""
+        alerts, failure = pending_alerts(receiver), ""
         try:
             await self._send(
                 receiver.spec.form,
                 unseal_destination(self._context.vault, receiver),
-                self._build_notification(receiver, said),
+                self._build_notification(receiver, alerts),
             )
         except ShoalError as error:
-            trouble = error.message
-        failures = self._failures[receiver.id] = self._failures.get(receiver.id, 0) + 1 if trouble else 0
-        pause = (
-            backoff_delay(failures - 1, MIN_RETRY_DELAY, MAX_RETRY_DELAY) if trouble else receiver.spec.after / SECOND
+            failure = error.message
+        failures = self._failures[receiver.id] = self._failures.get(receiver.id, 0) + 1 if failure else 0
+        delay = (
+            backoff_delay(failures - 1, MIN_RETRY_DELAY, MAX_RETRY_DELAY) if failure else receiver.spec.after / SECOND
         )
-        self._next_send_time[receiver.id] = self._clock() + pause
-        if trouble and trouble != receiver.trouble:
-            log.warning("a message did not arrive", receiver=receiver.spec.name, reason=trouble)
+        self._next_send_time[receiver.id] = self._clock() + delay
+        if failure and failure != receiver.trouble:
+            log.warning("a message did not arrive", receiver=receiver.spec.name, reason=failure)
         await self._update_receiver(
             receiver.id,
-            partial(mark_delivery_failed, trouble=trouble, at=self._store.view().now)
-            if trouble
-            else partial(mark_delivered, said=said),
+            partial(mark_delivery_failed, trouble=failure, at=self._store.view().now)
+            if failure
+            else partial(mark_delivered, said=alerts),
         )
 
     async def _update_receiver(self, id: str, change: Callable[[Receiver], Receiver]) -> None:
         """Commit a delivery result, retrying on errors. If it is lost, the next leader resends the notification with the same ID."""
-        while (known := self._store.view().get(Receiver, id)) is not None and (changed := change(known)) != known:
+        while (current := self._store.view().get(Receiver, id)) is not None and (updated := change(current)) != current:
             try:
-                await self._store.commit([Put(changed)], leading=True)
+                await self._store.commit([Put(updated)], leading=True)
             except VersionConflict:
                 continue
             except ShoalError as error:
                 log.warning("what a receiver was told could not be recorded yet", reason=error.message)
                 await asyncio.sleep(POLL_INTERVAL)
 
-    def _build_notification(self, receiver: Receiver, said: Mapping[str, Alert]) -> Notification:
-        return build_notification(receiver.id, said, *notification_origin(self._context))
+    def _build_notification(self, receiver: Receiver, alerts: Mapping[str, Alert]) -> Notification:
+        return build_notification(receiver.id, alerts, *notification_origin(self._context))
 
 
 def notification_origin(context: Context) -> tuple[str, str, datetime]:

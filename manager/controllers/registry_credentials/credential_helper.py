@@ -61,13 +61,13 @@ async def fetch_credentials(name: str, registry: str, environment: Mapping[str, 
         raise NotFound(f"the program {program} is not there: install it on all managers' nodes")
     with tempfile.TemporaryDirectory(prefix="shoal-helper-") as home:
         os.chown(home, HELPER_UID, HELPER_UID)
-        code, said = await _run_helper(
+        code, output = await _run_helper(
             [path, "get"], _DOCKER_HUB_URL if registry == DEFAULT_DOMAIN else registry, home, environment
         )
         if code:
-            why = _read_ecr_error(Path(home)) or said.decode(errors="replace").strip()
-            raise ShoalError(f"{program} failed: {why[-300:] or f'exit code {code}'}")
-    return _parse_response(program, registry, said)
+            reason = _read_ecr_error(Path(home)) or output.decode(errors="replace").strip()
+            raise ShoalError(f"{program} failed: {reason[-300:] or f'exit code {code}'}")
+    return _parse_response(program, registry, output)
 
 
 def _read_ecr_error(home: Path) -> str:
@@ -83,31 +83,31 @@ def _read_ecr_error(home: Path) -> str:
     return str(errors[-1]) if errors else ""
 
 
-def _parse_response(program: str, registry: str, said: bytes) -> str:
+def _parse_response(program: str, registry: str, output: bytes) -> str:
     try:
-        found = msgspec.json.decode(said, type=_HelperResponse)
+        response = msgspec.json.decode(output, type=_HelperResponse)
     except msgspec.MsgspecError:
         raise ShoalError(f"{program} answered no JSON with a user name and a password") from None
-    if not found.secret:
+    if not response.secret:
         raise ShoalError(f"{program} has no password for {registry}")
-    if found.username == _TOKEN_USERNAME:
-        return encode_header({"identitytoken": found.secret, "serveraddress": registry})
-    return encode_header({"username": found.username, "password": found.secret, "serveraddress": registry})
+    if response.username == _TOKEN_USERNAME:
+        return encode_header({"identitytoken": response.secret, "serveraddress": registry})
+    return encode_header({"username": response.username, "password": response.secret, "serveraddress": registry})
 
 
-async def _run_helper(command: list[str], given: str, home: str, environment: Mapping[str, str]) -> tuple[int, bytes]:
+async def _run_helper(command: list[str], stdin: str, home: str, environment: Mapping[str, str]) -> tuple[int, bytes]:
     """Run a helper and return its exit code and stdout, or its stderr if stdout is empty.
 
     Its process group is killed afterward. Raises ShoalError.
     """
-    with tempfile.TemporaryFile() as complaints:
-        code, said = await _run_unprivileged(command, given, home, environment, complaints)
-        complaints.seek(0)
-        return code, said or complaints.read(MAX_OUTPUT_BYTES)
+    with tempfile.TemporaryFile() as stderr:
+        code, output = await _run_unprivileged(command, stdin, home, environment, stderr)
+        stderr.seek(0)
+        return code, output or stderr.read(MAX_OUTPUT_BYTES)
 
 
 async def _run_unprivileged(
-    command: list[str], given: str, home: str, environment: Mapping[str, str], complaints: IO[bytes]
+    command: list[str], stdin: str, home: str, environment: Mapping[str, str], stderr: IO[bytes]
 ) -> tuple[int, bytes]:
     env = {"PATH": os.environ.get("PATH", os.defpath), "HOME": home, **environment}
     process = await asyncio.create_subprocess_exec(
@@ -118,7 +118,7 @@ async def _run_unprivileged(
         cwd=home,
         stdin=PIPE,
         stdout=PIPE,
-        stderr=complaints,
+        stderr=stderr,
         start_new_session=True,
     )
     assert process.stdin is not None
@@ -126,14 +126,14 @@ async def _run_unprivileged(
     try:
         async with asyncio.timeout(HELPER_TIMEOUT):
             with suppress(ConnectionError):  # the helper may exit without reading stdin
-                process.stdin.write(given.encode())
+                process.stdin.write(stdin.encode())
                 process.stdin.write_eof()
-            said = b""
-            while len(said) <= MAX_OUTPUT_BYTES and (more := await process.stdout.read(MAX_OUTPUT_BYTES)):
-                said += more
-            if len(said) > MAX_OUTPUT_BYTES:
+            output = b""
+            while len(output) <= MAX_OUTPUT_BYTES and (chunk := await process.stdout.read(MAX_OUTPUT_BYTES)):
+                output += chunk
+            if len(output) > MAX_OUTPUT_BYTES:
                 raise ShoalError(f"{command[0]} answered more than {MAX_OUTPUT_BYTES} bytes")
-            return await process.wait(), said
+            return await process.wait(), output
     except TimeoutError:
         raise ShoalError(f"{command[0]} did not answer within {HELPER_TIMEOUT:.0f} seconds") from None
     finally:

@@ -63,40 +63,42 @@ class RegistryCredentialsApi(Endpoints):
         ]
 
     async def list(self, _: web.Request) -> web.Response:
-        found = sorted(self._context.view.all(RegistryAccount), key=lambda account: account.spec.name)
-        return http.json_response([_credentials_json(account) for account in found])
+        accounts = sorted(self._context.view.all(RegistryAccount), key=lambda account: account.spec.name)
+        return http.json_response([_credentials_json(account) for account in accounts])
 
     async def create(self, request: web.Request) -> web.Response:
         """Store credentials, replacing any existing ones for the same registry."""
-        wish = await http.read_json(request, RegistryLoginRequest)
-        spec, environment = _spec_from_request(wish), _parse_env(wish.env)
-        login = await self._verify_login(wish, spec.name, environment)
-        vault, new = self._context.vault, object_id()
+        body = await http.read_json(request, RegistryLoginRequest)
+        spec, environment = _spec_from_request(body), _parse_env(body.env)
+        login = await self._verify_login(body, spec.name, environment)
+        vault, new_id = self._context.vault, object_id()
 
         def build(view: View) -> tuple[Sequence[Change], str]:
-            known = find_registry_credentials(view, spec.name)
-            if known is None and view.count(RegistryAccount) >= MAX_REGISTRIES:
+            existing = find_registry_credentials(view, spec.name)
+            if existing is None and view.count(RegistryAccount) >= MAX_REGISTRIES:
                 raise Conflict(
                     f"there are accounts for {MAX_REGISTRIES} registries already, and no more are possible: remove one"
                 )
             check_managers_support(view, REGISTRY_CREDENTIALS, "accounts for registries")
-            made = replace(known or RegistryAccount(id=new, spec=spec), spec=spec, trouble="", failing_since=EPOCH)
-            return [Put(replace(made, sealed=seal_registry_login(vault, made.id, login)))], made.id
+            account = replace(
+                existing or RegistryAccount(id=new_id, spec=spec), spec=spec, trouble="", failing_since=EPOCH
+            )
+            return [Put(replace(account, sealed=seal_registry_login(vault, account.id, login)))], account.id
 
         return http.json_response({"ID": await self._context.transact(build), "Registry": spec.name}, 201)
 
     async def _verify_login(
-        self, wish: RegistryLoginRequest, registry: str, environment: dict[str, str]
+        self, body: RegistryLoginRequest, registry: str, environment: dict[str, str]
     ) -> RegistryLogin:
         """Log in and return the credentials to store. An identity token from the registry replaces the password. Raises ShoalError."""
-        if wish.helper:
-            header = await credential_helper.fetch_credentials(wish.helper, registry, environment)
+        if body.helper:
+            header = await credential_helper.fetch_credentials(body.helper, registry, environment)
             await self._log_in(header)
             return RegistryLogin(header=header, environment=environment)
-        account = {"username": wish.username, "password": wish.password, "serveraddress": registry}
-        if token := await self._log_in(encode_header(account)):
-            account = {"username": wish.username, "identitytoken": token, "serveraddress": registry}
-        return RegistryLogin(header=encode_header(account))
+        auth = {"username": body.username, "password": body.password, "serveraddress": registry}
+        if token := await self._log_in(encode_header(auth)):
+            auth = {"username": body.username, "identitytoken": token, "serveraddress": registry}
+        return RegistryLogin(header=encode_header(auth))
 
     async def remove(self, request: web.Request) -> web.Response:
         name = registry_domain(request.match_info["name"])
@@ -111,26 +113,26 @@ class RegistryCredentialsApi(Endpoints):
     async def get_auth_headers(self, _: web.Request) -> web.Response:
         """Return the auth headers that the caller's services are allowed to use, so that the local daemon can resolve image digests."""
         confined = caller.current().role == DEPLOY
-        known = [one for one in self._context.store.view().all(RegistryAccount) if one.spec.shared or not confined]
-        return http.json_response(auth_headers_by_registry(self._context.vault.unseal, known))
+        allowed = [a for a in self._context.store.view().all(RegistryAccount) if a.spec.shared or not confined]
+        return http.json_response(auth_headers_by_registry(self._context.vault.unseal, allowed))
 
 
-def _spec_from_request(wish: RegistryLoginRequest) -> RegistryAccountSpec:
+def _spec_from_request(request: RegistryLoginRequest) -> RegistryAccountSpec:
     """Validate the request and return its spec. Raises InvalidArgument."""
-    name = registry_domain(wish.registry)
+    name = registry_domain(request.registry)
     with suppress(InvalidArgument):
         if parse_reference(f"{name}/image").domain != name:
             name = ""
     if not name or " " in name:
-        raise InvalidArgument(f"invalid registry {wish.registry[:100]!r}: it looks like registry.example.com:5000")
-    if wish.helper and (wish.username or wish.password):
+        raise InvalidArgument(f"invalid registry {request.registry[:100]!r}: it looks like registry.example.com:5000")
+    if request.helper and (request.username or request.password):
         raise InvalidArgument("a helper tells the user name and the password: leave them out")
-    if wish.env and not wish.helper:
+    if request.env and not request.helper:
         raise InvalidArgument("variables are for a helper: name one")
-    variables = sorted(_parse_env(wish.env))
-    helped = credential_helper.validate_helper_name(wish.helper) if wish.helper else ""
+    variables = sorted(_parse_env(request.env))
+    helper = credential_helper.validate_helper_name(request.helper) if request.helper else ""
     return RegistryAccountSpec(
-        name=name, username=wish.username, helper=helped, variables=variables, shared=wish.shared
+        name=name, username=request.username, helper=helper, variables=variables, shared=request.shared
     )
 
 
@@ -143,5 +145,5 @@ def _parse_env(env: Sequence[str]) -> dict[str, str]:
 
 
 def _credentials_json(account: RegistryAccount) -> serializers.Json:
-    plain = serializers.to_json(replace(account, sealed=b""))
-    return plain | {"Trouble": account.trouble}
+    fields = serializers.to_json(replace(account, sealed=b""))
+    return fields | {"Trouble": account.trouble}

@@ -56,16 +56,15 @@ class CredentialRefresher:
                 await asyncio.sleep(POLL_INTERVAL)
 
     async def _wait_for_credentials(self) -> None:
-        """Wait until the store contains registry credentials."""
         events = self._store.watch()
         while not self._store.view().count(RegistryAccount):
             await anext(events)
 
     def due_credentials(self) -> Iterable[RegistryAccount]:
         return [
-            one
-            for one in self._store.view().all(RegistryAccount)
-            if self._clock() >= self._next_refresh.get(one.id, 0.0)
+            account
+            for account in self._store.view().all(RegistryAccount)
+            if self._clock() >= self._next_refresh.get(account.id, 0.0)
         ]
 
     async def refresh(self, account: RegistryAccount) -> None:
@@ -74,9 +73,9 @@ class CredentialRefresher:
         )
         try:
             login = unseal_registry_login(self._context.vault.unseal, account)
-            login, trouble = await self._fetch_and_verify(account, login)
+            login, failure = await self._fetch_and_verify(account, login)
             await self._context.transact(
-                lambda view: (self._record_result(view, account, login, trouble), None), leading=True
+                lambda view: (self._record_result(view, account, login, failure), None), leading=True
             )
         except ShoalError as error:
             log.warning("an account for a registry has to wait", registry=account.spec.name, reason=error.message)
@@ -91,21 +90,23 @@ class CredentialRefresher:
         except Unavailable:
             return login, account.trouble
         except ShoalError as error:
-            own = self._store.view().get(Node, self._context.node_id)
-            return login, f"{error.message} (node {node_name(own) if own else self._context.node_id})"
+            node = self._store.view().get(Node, self._context.node_id)
+            return login, f"{error.message} (node {node_name(node) if node else self._context.node_id})"
         return login, ""
 
-    def _record_result(self, view: View, seen: RegistryAccount, login: RegistryLogin, trouble: str) -> Sequence[Change]:
+    def _record_result(
+        self, view: View, original: RegistryAccount, login: RegistryLogin, error: str
+    ) -> Sequence[Change]:
         """Return the change that records a refresh result, unless the credentials were replaced in the meantime."""
-        now, vault = view.get(RegistryAccount, seen.id), self._context.vault
-        if now is None or now.sealed != seen.sealed:
+        current, vault = view.get(RegistryAccount, original.id), self._context.vault
+        if current is None or current.sealed != original.sealed:
             return ()
-        changed = (
-            now
-            if unseal_registry_login(vault.unseal, now) == login
-            else replace(now, sealed=seal_registry_login(vault, now.id, login))
+        updated = (
+            current
+            if unseal_registry_login(vault.unseal, current) == login
+            else replace(current, sealed=seal_registry_login(vault, current.id, login))
         )
-        if trouble != now.trouble:
-            since = (now.failing_since if now.trouble else view.now) if trouble else EPOCH
-            changed = replace(changed, trouble=trouble, failing_since=since)
-        return [Put(changed)] if changed != now else ()
+        if error != current.trouble:
+            since = (current.failing_since if current.trouble else view.now) if error else EPOCH
+            updated = replace(updated, trouble=error, failing_since=since)
+        return [Put(updated)] if updated != current else ()

@@ -116,7 +116,7 @@ class _BlobEntry:
 class BlobIndex:
     """Tracks blob locations.
 
-    `lives` returns whether a node can serve blobs. Digests are raw bytes, and `now` is in seconds on any one clock.
+    The callback returns whether a node can serve blobs. Digests are raw bytes, and `now` is in seconds on any one clock.
     """
 
     def __init__(self, lives: Callable[[str], bool]) -> None:
@@ -144,8 +144,8 @@ class BlobIndex:
         blob.holders.pop(node, None)
         blob.holders[node] = public
         if len(blob.holders) > MAX_HOLDERS_PER_BLOB:
-            gone = next((other for other in blob.holders if not self._is_alive(other)), next(iter(blob.holders)))
-            del blob.holders[gone]
+            evicted = next((other for other in blob.holders if not self._is_alive(other)), next(iter(blob.holders)))
+            del blob.holders[evicted]
 
     def remove_holder(self, node: str, digest: bytes) -> None:
         """Record that the node neither has nor is downloading the blob."""
@@ -154,13 +154,13 @@ class BlobIndex:
             blob.holders.pop(node, None)
             self._drop_if_empty(digest, blob)
 
-    def record_downloads(self, node: str, arriving: Iterable[IncomingBlob], now: float) -> None:
+    def record_downloads(self, node: str, downloads: Iterable[IncomingBlob], now: float) -> None:
         """Record that the node is still downloading these blobs.
 
         An unknown download from the upstream, which a previous leader directed, is added to the chain. Other unknown downloads
         are ignored until the node requests a source, because their position is unknown.
         """
-        for digest, public, upstream in map(astuple, arriving):
+        for digest, public, upstream in map(astuple, downloads):
             blob = self._blobs.get(digest) or _BlobEntry()
             receiver = blob.receivers.get(node)
             if receiver is None and upstream and node not in blob.holders:
@@ -216,10 +216,10 @@ class BlobIndex:
         best = min(holders, key=lambda other: blob.children[other], default="")
         if best and not blob.children[best]:
             return best
-        for before in self._parent_candidates(blob, receiver, now):
-            if is_eligible(before.node, before.public) and not blob.is_descendant(before.node, node):
-                busy = blob.children[before.node]
-                return best if best and blob.children[best] < busy else before.node
+        for link in self._parent_candidates(blob, receiver, now):
+            if is_eligible(link.node, link.public) and not blob.is_descendant(link.node, node):
+                load = blob.children[link.node]
+                return best if best and blob.children[best] < load else link.node
         return best
 
     def _parent_candidates(self, blob: _BlobEntry, receiver: _ChainLink | None, now: float) -> Iterator[_ChainLink]:

@@ -94,32 +94,32 @@ class BlobTracker:
         else:
             self._synced_leader = None
 
-    async def find_source(self, node_id: str, question: wire.BlobSourceRequest) -> wire.BlobSourceReply:
+    async def find_source(self, node_id: str, request: wire.BlobSourceRequest) -> wire.BlobSourceReply:
         """Return the leader's response to a worker's source request. If there is no leader, direct the worker to the upstream."""
         self._check_leadership()
-        asked = self._clock()
-        while self._clock() < min(asked, self._leader_seen_at) + LEADER_WAIT_TIMEOUT:
+        started_at = self._clock()
+        while self._clock() < min(started_at, self._leader_seen_at) + LEADER_WAIT_TIMEOUT:
             with suppress(ShoalError, msgspec.MsgspecError):
-                return await self._query_leader(ForwardedSourceRequest(node_id, question))
+                return await self._query_leader(ForwardedSourceRequest(node_id, request))
             await asyncio.sleep(LEADER_POLL_INTERVAL)
-        return wire.BlobSourceReply(id=question.id, upstream=question.upstream)
+        return wire.BlobSourceReply(id=request.id, upstream=request.upstream)
 
-    async def _query_leader(self, asked: ForwardedSourceRequest) -> wire.BlobSourceReply:
+    async def _query_leader(self, forwarded: ForwardedSourceRequest) -> wire.BlobSourceReply:
         if self._check_leadership():
-            return await self._choose_source(asked)
-        answer = await self._other_managers.call_leader(
-            "POST", SOURCE_PATH, msgspec.msgpack.encode(asked), LEADER_REQUEST_TIMEOUT
+            return await self._choose_source(forwarded)
+        response = await self._other_managers.call_leader(
+            "POST", SOURCE_PATH, msgspec.msgpack.encode(forwarded), LEADER_REQUEST_TIMEOUT
         )
-        return msgspec.msgpack.decode(answer, type=wire.BlobSourceReply)
+        return msgspec.msgpack.decode(response, type=wire.BlobSourceReply)
 
     async def holders(self, digest: bytes) -> list[str]:
         """Return the IDs of the live nodes that have the complete blob. Raises Unavailable if no leader is reachable."""
         if self._check_leadership():
             return self._index.holders(digest)
-        answer = await self._other_managers.call_leader(
+        response = await self._other_managers.call_leader(
             "GET", f"{HOLDERS_PATH}?digest={digest.hex()}", b"", LEADER_REQUEST_TIMEOUT
         )
-        return msgspec.json.decode(answer, type=list[str])
+        return msgspec.json.decode(response, type=list[str])
 
     async def run(self) -> None:
         """Forward worker reports to the leader, and request full reports after each leader change."""
@@ -169,41 +169,45 @@ class BlobTracker:
                 self._index.add_holder(node_id, digest, public=public)
         self._index.record_downloads(node_id, message.receiving, self._clock())
 
-    async def _choose_source(self, asked: ForwardedSourceRequest) -> wire.BlobSourceReply:
+    async def _choose_source(self, forwarded: ForwardedSourceRequest) -> wire.BlobSourceReply:
         """Choose a source.
 
         A new leader first waits for reports about an unknown blob. Raises Unavailable if it loses leadership while waiting.
         """
-        question = asked.question
-        while self._clock() < self._warmup_deadline and question.digest not in self._index:
+        request = forwarded.question
+        while self._clock() < self._warmup_deadline and request.digest not in self._index:
             await asyncio.sleep(LEADER_POLL_INTERVAL)
             if not self._check_leadership():
                 raise Unavailable("another manager leads now")
         choice = self._index.choose_source(
-            asked.node_id,
-            question.digest,
+            forwarded.node_id,
+            request.digest,
             self._clock(),
-            proved=question.proved,
-            public=question.public,
-            avoid=question.avoid,
-            upstream=question.upstream,
-            joins=question.joins,
+            proved=request.proved,
+            public=request.public,
+            avoid=request.avoid,
+            upstream=request.upstream,
+            joins=request.joins,
         )
-        return self._build_reply(choice, asked.node_id, question)
+        return self._build_reply(choice, forwarded.node_id, request)
 
-    def _build_reply(self, choice: SourceChoice, asker: str, question: wire.BlobSourceRequest) -> wire.BlobSourceReply:
+    def _build_reply(
+        self, choice: SourceChoice, requester: str, request: wire.BlobSourceRequest
+    ) -> wire.BlobSourceReply:
         if not choice.node:
-            return wire.BlobSourceReply(id=question.id, upstream=choice.upstream)
+            return wire.BlobSourceReply(id=request.id, upstream=choice.upstream)
         key = self.grant_key(choice.node)
-        grant = grants.issue_grant(key, asker, question.digest, proved=question.proved, now=time.time())
+        grant = grants.issue_grant(key, requester, request.digest, proved=request.proved, now=time.time())
         return wire.BlobSourceReply(
-            id=question.id, node_id=choice.node, address=self._peer_address(choice.node), grant=grant
+            id=request.id, node_id=choice.node, address=self._peer_address(choice.node), grant=grant
         )
 
-    def grant_source(self, node_id: str, asker: str, digest: str) -> wire.BlobSourceReply:
-        """Return a reply that lets `asker` fetch a blob from a node known to have it. The address is empty if that node is unavailable."""
-        question = wire.BlobSourceRequest(id="", digest=bytes.fromhex(digest.removeprefix("sha256:")), proved=True)
-        return self._build_reply(SourceChoice(node=node_id), asker, question)
+    def grant_source(self, node_id: str, requester: str, digest: str) -> wire.BlobSourceReply:
+        """Return a reply that lets `requester` fetch a blob from a node known to have it. The address is empty if that node is
+        unavailable.
+        """
+        request = wire.BlobSourceRequest(id="", digest=bytes.fromhex(digest.removeprefix("sha256:")), proved=True)
+        return self._build_reply(SourceChoice(node=node_id), requester, request)
 
     def _peer_address(self, node_id: str) -> str:
         node = self._store.view().get(Node, node_id)
@@ -212,18 +216,18 @@ class BlobTracker:
     # -- requests from other managers
 
     async def _serve_reports(self, request: web.Request) -> web.Response:
-        told = await _decode_body(request, ForwardedReports)
+        reports = await _decode_body(request, ForwardedReports)
         if not self._check_leadership():
             return http.empty_response(MISDIRECTED_REQUEST)
-        for node_id, message in told.messages:
+        for node_id, message in reports.messages:
             self._apply_report(node_id, message)
         return http.empty_response()
 
     async def _serve_source_request(self, request: web.Request) -> web.Response:
-        asked = await _decode_body(request, ForwardedSourceRequest)
+        forwarded = await _decode_body(request, ForwardedSourceRequest)
         if not self._check_leadership():
             return http.empty_response(MISDIRECTED_REQUEST)
-        return web.Response(body=msgspec.msgpack.encode(await self._choose_source(asked)))
+        return web.Response(body=msgspec.msgpack.encode(await self._choose_source(forwarded)))
 
     async def _serve_holders(self, request: web.Request) -> web.Response:
         if not self._check_leadership():

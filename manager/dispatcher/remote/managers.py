@@ -68,14 +68,14 @@ class RemoteManagers(Protocol):
     def leader(self) -> str | None:
         """Return the leader's host:port, "" if this manager is the leader, or None if the leader is unknown."""
 
-    async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> LeaderHeartbeatAck | None:
-        """Forward the heartbeats of `nodes` to the remote leader, with a timeout of `limit` seconds.
+    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck | None:
+        """Forward the heartbeats of `nodes` to the remote leader, with a timeout of `timeout` seconds.
 
         Return None if the leader runs an older release. Raises Unavailable.
         """
 
-    async def call_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
-        """Send a request to the remote leader, with a timeout of `limit` seconds. Raises Unavailable."""
+    async def call_leader(self, method: str, path: str, body: bytes, timeout: float) -> bytes:
+        """Send a request to the remote leader, with a timeout of `timeout` seconds. Raises Unavailable."""
 
     async def has_session(self, node_id: str, instance: str) -> bool:
         """Return whether another manager has a session with a different instance of the node. Unreachable managers count as False."""
@@ -97,7 +97,7 @@ class RemoteManagers(Protocol):
     ) -> Mapping[str, list[UsagePoint] | None]:
         """Return the usage history of each other manager by its address, with None for those that do not respond."""
 
-    async def loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
+    async def loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
         """Return load reports from the nodes that are connected to other managers."""
 
 
@@ -110,10 +110,10 @@ class NoManagers:
     def leader(self) -> str | None:
         return "" if self._store.is_leader() else None
 
-    async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> LeaderHeartbeatAck | None:
+    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck | None:
         raise Unavailable("there is no other manager")
 
-    async def call_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
+    async def call_leader(self, method: str, path: str, body: bytes, timeout: float) -> bytes:
         raise Unavailable("there is no other manager")
 
     async def has_session(self, node_id: str, instance: str) -> bool:
@@ -133,7 +133,7 @@ class NoManagers:
     ) -> Mapping[str, list[UsagePoint] | None]:
         return {}
 
-    async def loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
+    async def loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
         return {}
 
 
@@ -163,57 +163,57 @@ class ConnectedManagers:
         async with self._client, self._heartbeat_client:
             yield
 
-    async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> LeaderHeartbeatAck | None:
-        answer = await self._call_leader(
-            self._heartbeat_client, "POST", HEARTBEATS_PATH, msgspec.msgpack.encode(NodeIdList([*nodes])), limit
+    async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck | None:
+        response = await self._call_leader(
+            self._heartbeat_client, "POST", HEARTBEATS_PATH, msgspec.msgpack.encode(NodeIdList([*nodes])), timeout
         )
-        return msgspec.msgpack.decode(answer, type=LeaderHeartbeatAck) if answer else None
+        return msgspec.msgpack.decode(response, type=LeaderHeartbeatAck) if response else None
 
-    async def call_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
-        return await self._call_leader(self._client, method, path, body, limit)
+    async def call_leader(self, method: str, path: str, body: bytes, timeout: float) -> bytes:
+        return await self._call_leader(self._client, method, path, body, timeout)
 
-    async def _call_leader(self, client: ManagerClient, method: str, path: str, body: bytes, limit: float) -> bytes:
+    async def _call_leader(self, client: ManagerClient, method: str, path: str, body: bytes, timeout: float) -> bytes:
         """Send the request once, and wait for the response as long as the leader does not change."""
         leader = self.leader()
         if not leader:
             raise Unavailable("no other manager leads")
-        answer = asyncio.ensure_future(client.call(method, leader, path, body, RequestTimeout(limit, limit)))
+        call = asyncio.ensure_future(client.call(method, leader, path, body, RequestTimeout(timeout, timeout)))
         try:
-            while not answer.done():
+            while not call.done():
                 if self.leader() != leader:
                     raise Unavailable("another manager leads now")
-                await asyncio.wait((answer,), timeout=LEADER_POLL_INTERVAL)
-            return answer.result()
+                await asyncio.wait((call,), timeout=LEADER_POLL_INTERVAL)
+            return call.result()
         except ShoalError as error:
             raise Unavailable(error.message) from None
         finally:
-            answer.cancel()
-            await asyncio.gather(answer, return_exceptions=True)
+            call.cancel()
+            await asyncio.gather(call, return_exceptions=True)
 
     async def has_session(self, node_id: str, instance: str) -> bool:
-        asked = (self._has_session_at(address, node_id, instance) for address in self._addresses())
-        return any(await asyncio.gather(*asked))
+        probes = (self._has_session_at(address, node_id, instance) for address in self._addresses())
+        return any(await asyncio.gather(*probes))
 
     async def nodes_at_revision(self, revision: int) -> list[str]:
-        answers = await asyncio.gather(
+        responses = await asyncio.gather(
             *(self._fetch_nodes_at_revision(address, revision) for address in self._addresses())
         )
-        return [node_id for answer in answers for node_id in answer]
+        return [node_id for response in responses for node_id in response]
 
     async def _fetch_nodes_at_revision(self, address: str, revision: int) -> list[str]:
         try:
-            answer = await self._client.call(
+            response = await self._client.call(
                 "GET", address, APPLIED_NODES_PATH, limit=QUERY_TIMEOUTS, revision=str(revision)
             )
-            return msgspec.msgpack.decode(answer, type=NodeIdList).nodes
+            return msgspec.msgpack.decode(response, type=NodeIdList).nodes
         except (ShoalError, msgspec.MsgspecError):
             return []
 
     async def log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None]:
         query = {"node": node_id, "options": msgspec.json.encode(options).decode()}
         path = TASK_LOG_PATH.replace("{id}", options.task_id)
-        async with aclosing(self._reachable_addresses()) as there:
-            async for address in there:
+        async with aclosing(self._reachable_addresses()) as addresses:
+            async for address in addresses:
                 try:
                     async with self._client.request(
                         "GET", address, path, LOG_STREAM_TIMEOUTS, params=query
@@ -228,10 +228,10 @@ class ConnectedManagers:
         raise NotFound("no manager has a session with the task's node", ("task", options.task_id))
 
     async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
-        async with aclosing(self._reachable_addresses()) as there:
-            async for address in there:
+        async with aclosing(self._reachable_addresses()) as addresses:
+            async for address in addresses:
                 with suppress(NotFound, msgspec.MsgspecError):
-                    answer = await self._client.call(
+                    response = await self._client.call(
                         "POST",
                         address,
                         NETWORK_REPORT_PATH,
@@ -239,15 +239,15 @@ class ConnectedManagers:
                         NETWORK_REPORT_TIMEOUTS,
                         node=node_id,
                     )
-                    return msgspec.msgpack.decode(answer, type=wire.NetworkReport)
+                    return msgspec.msgpack.decode(response, type=wire.NetworkReport)
         raise NotFound("no manager has a session with it", ("node", node_id))
 
     async def usage(
         self, since: int, step: int, services: frozenset[str] | None
     ) -> Mapping[str, list[UsagePoint] | None]:
         addresses, body = self._addresses(), msgspec.msgpack.encode(UsageRequest(since, step, services))
-        answers = await asyncio.gather(*(self._fetch_usage(address, body) for address in addresses))
-        return dict(zip(addresses, answers, strict=True))
+        responses = await asyncio.gather(*(self._fetch_usage(address, body) for address in addresses))
+        return dict(zip(addresses, responses, strict=True))
 
     async def _fetch_usage(self, address: str, body: bytes) -> list[UsagePoint] | None:
         try:
@@ -257,15 +257,17 @@ class ConnectedManagers:
         except (ShoalError, msgspec.MsgspecError):
             return None
 
-    async def loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
-        body = msgspec.msgpack.encode(wanted)
-        answers = await asyncio.gather(*(self._fetch_loads(address, body) for address in self._addresses() if wanted))
-        return {node_id: report for answer in answers for node_id, report in answer.items()}
+    async def loads(self, requests: LoadRequests) -> dict[str, wire.LoadReport]:
+        body = msgspec.msgpack.encode(requests)
+        responses = await asyncio.gather(
+            *(self._fetch_loads(address, body) for address in self._addresses() if requests)
+        )
+        return {node_id: report for response in responses for node_id, report in response.items()}
 
     async def _fetch_loads(self, address: str, body: bytes) -> dict[str, wire.LoadReport]:
         try:
-            answer = await self._client.call("POST", address, LOAD_REPORTS_PATH, body, LOAD_TIMEOUTS)
-            return msgspec.msgpack.decode(answer, type=dict[str, wire.LoadReport])
+            response = await self._client.call("POST", address, LOAD_REPORTS_PATH, body, LOAD_TIMEOUTS)
+            return msgspec.msgpack.decode(response, type=dict[str, wire.LoadReport])
         except (ShoalError, msgspec.MsgspecError):
             return {}
 
@@ -274,21 +276,21 @@ class ConnectedManagers:
 
         Probing first avoids waiting minutes on a long request to a machine that has lost power.
         """
-        asked = [asyncio.create_task(self._probe(address)) for address in self._addresses()]
-        silent = []
+        probes = [asyncio.create_task(self._probe(address)) for address in self._addresses()]
+        unreachable = []
         try:
-            for answer in asyncio.as_completed(asked):
-                address, answered = await answer
-                if answered:
+            for probe in asyncio.as_completed(probes):
+                address, reachable = await probe
+                if reachable:
                     yield address
                 else:
-                    silent.append(address)
+                    unreachable.append(address)
         finally:
-            for task in asked:
+            for task in probes:
                 task.cancel()
-            await asyncio.gather(*asked, return_exceptions=True)
-        if silent:
-            managers = f"the manager{'s' if len(silent) > 1 else ''} at {', '.join(sorted(silent))}"
+            await asyncio.gather(*probes, return_exceptions=True)
+        if unreachable:
+            managers = f"the manager{'s' if len(unreachable) > 1 else ''} at {', '.join(sorted(unreachable))}"
             raise Unavailable(f"no other manager has a session with it, and {managers} did not answer in time")
 
     async def _probe(self, address: str) -> tuple[str, bool]:

@@ -13,7 +13,7 @@ RETENTION_DAYS = 7
 
 
 class UsagePoint(msgspec.Struct, array_like=True):
-    """Holds the average usage over `seconds` starting at `at`, by service ID and node ID. The values are `wire.Used` tuples."""
+    """Holds the average usage over `seconds` starting at `at`, by service ID and node ID."""
 
     at: int
     seconds: int = SAMPLE_INTERVAL
@@ -23,29 +23,31 @@ class UsagePoint(msgspec.Struct, array_like=True):
 
 def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]:
     """Aggregate points into steps of `step` seconds, oldest first. Missing data within a step counts as zero usage."""
-    found: dict[int, UsagePoint] = {}
+    buckets: dict[int, UsagePoint] = {}
     for point in points:
         at = point.at // step * step
-        accumulate_point(found.setdefault(at, UsagePoint(at, step)), point, min(point.seconds / step, 1.0))
-    return [found[at] for at in sorted(found)]
+        accumulate_point(buckets.setdefault(at, UsagePoint(at, step)), point, min(point.seconds / step, 1.0))
+    return [buckets[at] for at in sorted(buckets)]
 
 
 def accumulate_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) -> None:
     """Add `point`, weighted by `share`, to `into`."""
-    for sums, more in ((into.services, point.services), (into.nodes, point.nodes)):
+    for sums, samples in ((into.services, point.services), (into.nodes, point.nodes)):
         if not sums and share == 1.0:  # fast path, since there can be a thousand services
-            sums.update(more)
+            sums.update(samples)
             continue
-        for id, (cpu, memory, third) in more.items():
-            known = sums.get(id, (0.0, 0, 0))
-            sums[id] = (round(known[0] + cpu * share, 6), known[1] + int(memory * share), known[2] + int(third * share))
+        for id, (cpu, memory, third) in samples.items():
+            total = sums.get(id, (0.0, 0, 0))
+            sums[id] = (round(total[0] + cpu * share, 6), total[1] + int(memory * share), total[2] + int(third * share))
 
 
 def filter_point(point: UsagePoint, services: frozenset[str] | None) -> UsagePoint:
     """Restrict the point to `services` and drop its node data. None returns it unchanged."""
     if services is None:
         return point
-    return UsagePoint(point.at, point.seconds, {id: used for id, used in point.services.items() if id in services}, {})
+    return UsagePoint(
+        point.at, point.seconds, {id: sample for id, sample in point.services.items() if id in services}, {}
+    )
 
 
 def rescale_partial_step(points: list[UsagePoint], now: float) -> list[UsagePoint]:
@@ -53,8 +55,8 @@ def rescale_partial_step(points: list[UsagePoint], now: float) -> list[UsagePoin
     if not points:
         return []
     last = points[-1]
-    if (passed := int(now // SAMPLE_INTERVAL + 1) * SAMPLE_INTERVAL - last.at) >= last.seconds:
+    if (elapsed := int(now // SAMPLE_INTERVAL + 1) * SAMPLE_INTERVAL - last.at) >= last.seconds:
         return points
-    whole = UsagePoint(last.at, passed)
-    accumulate_point(whole, last, last.seconds / passed)
-    return [*points[:-1], whole]
+    rescaled = UsagePoint(last.at, elapsed)
+    accumulate_point(rescaled, last, last.seconds / elapsed)
+    return [*points[:-1], rescaled]

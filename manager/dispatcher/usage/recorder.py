@@ -32,7 +32,7 @@ _decode = msgspec.json.Decoder(UsagePoint).decode
 
 
 class UsageRecorder:
-    """Buffers usage reports, which `run` periodically writes to `folder`. Without a directory, nothing is persisted."""
+    """Buffers usage reports, which `run` periodically writes to a directory. Without one, nothing is persisted."""
 
     def __init__(self, folder: Path | None = None, clock: Callable[[], float] = time.time) -> None:
         self._folder = folder
@@ -40,15 +40,15 @@ class UsageRecorder:
         self._unwritten: dict[int, UsagePoint] = {}  # by `at`
         self._reporters: dict[int, set[str]] = {}  # node IDs by `at`
 
-    def add_report(self, node_id: str, told: wire.Usage) -> None:
+    def add_report(self, node_id: str, report: wire.Usage) -> None:
         """Add a node's report, ignoring duplicates for the same interval and timestamps that are more than a day off."""
-        heard = self._reporters.setdefault(told.at, set())
-        if node_id in heard or abs(self._clock() - told.at) > DAY:
+        reporters = self._reporters.setdefault(report.at, set())
+        if node_id in reporters or abs(self._clock() - report.at) > DAY:
             return
-        heard.add(node_id)
+        reporters.add(node_id)
         accumulate_point(
-            self._unwritten.setdefault(told.at, UsagePoint(told.at)),
-            UsagePoint(told.at, SAMPLE_INTERVAL, told.services, {node_id: told.node}),
+            self._unwritten.setdefault(report.at, UsagePoint(report.at)),
+            UsagePoint(report.at, SAMPLE_INTERVAL, report.services, {node_id: report.node}),
         )
 
     async def load_reporters(self) -> None:
@@ -67,29 +67,29 @@ class UsageRecorder:
 
     async def read(self, since: int, step: int, services: frozenset[str] | None = None) -> list[UsagePoint]:
         """Return the points that end after `since`, in steps of `step` seconds. `services` filters them unless it is None."""
-        waiting = [*self._unwritten.values()]
-        return await asyncio.to_thread(self._read, since, step, services, waiting)
+        unwritten = [*self._unwritten.values()]
+        return await asyncio.to_thread(self._read, since, step, services, unwritten)
 
     def _read(
-        self, since: int, step: int, services: frozenset[str] | None, waiting: Iterable[UsagePoint]
+        self, since: int, step: int, services: frozenset[str] | None, unwritten: Iterable[UsagePoint]
     ) -> list[UsagePoint]:
-        kept = (
+        stored = (
             point
             for day in self._stored_days()
             if (day + 1) * DAY > since
             for point in _read_points(self._day_file(day), since)
         )
-        found = (point for part in (kept, waiting) for point in part if point.at + point.seconds > since)
-        return resample_points((filter_point(point, services) for point in found), step)
+        points = (point for source in (stored, unwritten) for point in source if point.at + point.seconds > since)
+        return resample_points((filter_point(point, services) for point in points), step)
 
     def _take_unwritten(self, until: int) -> list[UsagePoint]:
         """Remove and return the points that start before `until`.
 
         Reporters are tracked longer, since a reconnecting node resends an hour.
         """
-        taken = [self._unwritten.pop(at) for at in sorted(self._unwritten) if at < until]
+        points = [self._unwritten.pop(at) for at in sorted(self._unwritten) if at < until]
         self._reporters = {at: nodes for at, nodes in self._reporters.items() if at > self._clock() - DAY}
-        return taken
+        return points
 
     def _write(self, points: Iterable[UsagePoint]) -> None:
         if self._folder is None:
@@ -128,7 +128,7 @@ def _read_points(file: Path, since: int = 0) -> Iterator[UsagePoint]:
     """Yield the points that may end after `since`, skipping the other lines without decoding them."""
     with suppress(FileNotFoundError), open(file, "rb") as lines:  # the file may be deleted concurrently
         for line in lines:
-            begin = line[1:].partition(b",")[0]
-            if begin.isdigit() and int(begin) + HOUR > since:
+            start = line[1:].partition(b",")[0]
+            if start.isdigit() and int(start) + HOUR > since:
                 with suppress(msgspec.MsgspecError):
                     yield _decode(line)

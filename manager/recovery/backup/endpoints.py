@@ -36,8 +36,8 @@ class ClusterBackupEndpoints:
     async def download(self, _: web.Request) -> web.Response:
         """Respond with an unencrypted backup. Any caller of this endpoint already has root-equivalent access to the node."""
         cluster, content = await capture_backup(self._store, self._vault)
-        made = datetime.now(UTC).isoformat(timespec="seconds")
-        packed = await asyncio.to_thread(cluster_backup.pack_backup, cluster.id, made, content)
+        created_at = datetime.now(UTC).isoformat(timespec="seconds")
+        packed = await asyncio.to_thread(cluster_backup.pack_backup, cluster.id, created_at, content)
         return web.Response(body=packed, content_type="application/octet-stream")
 
     async def restore(self, request: web.Request) -> web.Response:
@@ -45,26 +45,26 @@ class ClusterBackupEndpoints:
 
         The log becomes active once the node adopts the identity that holds the request's log key.
         """
-        order = _parse_restore_request(await http.read_large_body(request))
+        body = _parse_restore_request(await http.read_large_body(request))
         self._check_can_restore()
-        content = await asyncio.to_thread(cluster_backup.unpack_backup, order.backup)
-        made = await asyncio.to_thread(build_restored_state, content, self._node_id, order.address)
+        content = await asyncio.to_thread(cluster_backup.unpack_backup, body.backup)
+        restored = await asyncio.to_thread(build_restored_state, content, self._node_id, body.address)
         vault = Vault(content.cluster_key, content.other_keys)
-        own = Peer(self._node_id, "manager", made.cluster.id)
-        chain = await issue_certificate(made.cluster, vault, order.csr, own)
-        await asyncio.to_thread(self._stage_log, made, order)
-        answer = CertificateResponse(
+        peer = Peer(self._node_id, "manager", restored.cluster.id)
+        chain = await issue_certificate(restored.cluster, vault, body.csr, peer)
+        await asyncio.to_thread(self._stage_log, restored, body)
+        response = CertificateResponse(
             node_id=self._node_id,
-            cluster_id=made.cluster.id,
-            role=own.role,
+            cluster_id=restored.cluster.id,
+            role=peer.role,
             certificate=chain,
-            roots=made.cluster.tls_info.trust_root,
-            managers=[order.address],
+            roots=restored.cluster.tls_info.trust_root,
+            managers=[body.address],
             cluster_key=vault.key,
             other_keys=vault.other_keys,
-            unlock_key=vault.unlock_key(made.cluster),
+            unlock_key=vault.unlock_key(restored.cluster),
         )
-        return http.json_response(answer)
+        return http.json_response(response)
 
     def _check_can_restore(self) -> None:
         if self._store.view().count(Service):
@@ -75,20 +75,20 @@ class ClusterBackupEndpoints:
                 "`shoal cluster migrate`"
             )
 
-    def _stage_log(self, made: RestoredState, order: cluster_backup.PrepareRestoreRequest) -> None:
+    def _stage_log(self, restored: RestoredState, request: cluster_backup.PrepareRestoreRequest) -> None:
         from manager.store.raft.seeding import remove_staged_logs, seed_raft_log, staged_log_path
 
-        folder = self._settings.root / "raft"
-        remove_staged_logs(folder)
-        waiting, members = staged_log_path(folder, order.log_key), {self._node_id: order.address}
-        seed_raft_log(waiting, self._node_id, members, "restored", made.index, made.state, [order.log_key])
+        directory = self._settings.root / "raft"
+        remove_staged_logs(directory)
+        staged, members = staged_log_path(directory, request.log_key), {self._node_id: request.address}
+        seed_raft_log(staged, self._node_id, members, "restored", restored.index, restored.state, [request.log_key])
 
 
 def _parse_restore_request(data: bytes) -> cluster_backup.PrepareRestoreRequest:
     try:
-        order = msgspec.msgpack.decode(data, type=cluster_backup.PrepareRestoreRequest)
+        request = msgspec.msgpack.decode(data, type=cluster_backup.PrepareRestoreRequest)
     except msgspec.DecodeError as error:
         raise InvalidArgument(f"the request to restore cannot be read: {error}") from None
-    if len(order.log_key) != KEY_SIZE:
-        raise InvalidArgument(f"the log's key has {len(order.log_key)} bytes, not {KEY_SIZE}")
-    return order
+    if len(request.log_key) != KEY_SIZE:
+        raise InvalidArgument(f"the log's key has {len(request.log_key)} bytes, not {KEY_SIZE}")
+    return request

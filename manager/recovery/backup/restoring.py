@@ -75,9 +75,9 @@ def _restore_changes(view: View, vault: Vault, node_id: str, address: str) -> It
         if node.id != node_id and removal.effective_role(node) == "manager":
             spec = replace(node.spec, role="worker")
             yield Put(replace(node, spec=spec, manager_status=None, manages=False, demoted_at=view.now))
-    own = view.get(Node, node_id) or new_manager_node(node_id)
+    local = view.get(Node, node_id) or new_manager_node(node_id)
     status = ManagerStatus(leader=True, reachability="reachable", addr=address)
-    yield Put(replace(own, spec=replace(own.spec, role="manager"), manages=True, manager_status=status))
+    yield Put(replace(local, spec=replace(local.spec, role="manager"), manages=True, manager_status=status))
 
 
 def _require_cluster(view: View) -> Cluster:

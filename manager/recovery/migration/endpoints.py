@@ -48,19 +48,19 @@ class MigrationEndpoints:
 
     async def migrate(self, request: web.Request) -> web.Response:
         """Start a migration and respond with the new `StoreLocation`. The managers switch to it shortly afterward."""
-        wish = await http.read_json(request, MigrateRequest)
-        place = StoreLocation(wish.store, "" if wish.store == "raft" else wish.prefix or self._settings.store_prefix)
-        _validate_destination(place, self._location)
+        body = await http.read_json(request, MigrateRequest)
+        target = StoreLocation(body.store, "" if body.store == "raft" else body.prefix or self._settings.store_prefix)
+        _validate_destination(target, self._location)
         await self._store.barrier()
         members = require_reachable_managers(self._store.view(), self._node_id)
         move = StoreMove(
-            store=place.store,
-            prefix=place.prefix,
+            store=target.store,
+            prefix=target.prefix,
             token=secrets.token_hex(8),
             number=max(self._location.number, self._store.view().revision) + 1,
-            members=members if place.store == "raft" else {},
+            members=members if target.store == "raft" else {},
         )
-        if place.store == "raft":
+        if target.store == "raft":
             await self._store.commit_migration(move)
         else:
             await self._migrate_to_etcd(move)
@@ -93,11 +93,11 @@ def require_reachable_managers(view: View, node_id: str) -> dict[str, str]:
     return {node.id: node.manager_status.addr if node.manager_status else "" for node in managers}
 
 
-def _validate_destination(wish: StoreLocation, present: StoreLocation) -> None:
-    check_store(wish.store, wish.prefix)
-    if "memory" in (wish.store, present.store):
+def _validate_destination(target: StoreLocation, current: StoreLocation) -> None:
+    check_store(target.store, target.prefix)
+    if "memory" in (target.store, current.store):
         raise InvalidArgument("a store in memory cannot be moved: it is for tests")
-    if wish.store == "raft" and present.store == "raft":
+    if target.store == "raft" and current.store == "raft":
         raise Conflict("the cluster's state is in its managers already")
-    if (wish.store, wish.prefix) == (present.store, present.prefix):
-        raise Conflict(f"the cluster's state is in {present.store} already, below {present.prefix}")
+    if (target.store, target.prefix) == (current.store, current.prefix):
+        raise Conflict(f"the cluster's state is in {current.store} already, below {current.prefix}")

@@ -32,16 +32,16 @@ def current_store_location(settings: Settings) -> StoreLocation:
 
 def with_current_store(settings: Settings) -> Settings:
     """Return the settings with the current store location applied."""
-    place = current_store_location(settings)
-    return replace(settings, store=place.store, store_prefix=place.prefix or settings.store_prefix)
+    location = current_store_location(settings)
+    return replace(settings, store=location.store, store_prefix=location.prefix or settings.store_prefix)
 
 
 def migration_destination(move: StoreMove) -> StoreLocation:
     return StoreLocation(move.store, move.prefix, move.number)
 
 
-def save_store_location(root: Path, place: StoreLocation) -> None:
+def save_store_location(root: Path, location: StoreLocation) -> None:
     """Write the store location durably."""
     path = root / LOCATION_FILE
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    write_file(path, msgspec.json.encode(place))
+    write_file(path, msgspec.json.encode(location))

@@ -63,19 +63,19 @@ async def poll_store_location(
     A manager is lost if it missed a migration, which leaves its Raft log without a leader, or if its settings name the wrong
     store.
     """
-    own = current_store_location(settings)
+    current = current_store_location(settings)
     while True:
         await asyncio.sleep(POLL_INTERVAL)
         for address in managers() if lost() else ():
-            place = await _fetch_location(address, context)
-            if place is not None and place.number >= own.number and place != own:
-                raise StoreRedirect(place)
+            location = await _fetch_location(address, context)
+            if location is not None and location.number >= current.number and location != current:
+                raise StoreRedirect(location)
 
 
 async def _fetch_location(address: str, context: ssl.SSLContext) -> StoreLocation | None:
     try:
-        answer = await requests.call_manager_once("GET", address, STORE_LOCATION_PATH, context)
-        return msgspec.json.decode(answer, type=StoreLocation)
+        response = await requests.call_manager_once("GET", address, STORE_LOCATION_PATH, context)
+        return msgspec.json.decode(response, type=StoreLocation)
     except (ShoalError, msgspec.DecodeError) as error:
         log.info("a manager does not tell where the state lies", asked=address, error=str(error))
         return None
@@ -85,14 +85,14 @@ async def _switch_store(
     settings: Settings, node_id: str, reason: StoreMoved | StoreRedirect, log_keys: Sequence[bytes]
 ) -> None:
     """Seed the new log if necessary, record its location and delete the old log's files."""
-    former = current_store_location(settings)
+    previous = current_store_location(settings)
     if isinstance(reason, StoreMoved):
         await _seed_new_log(settings, node_id, reason, log_keys)
-    place = migration_destination(reason.move) if isinstance(reason, StoreMoved) else reason.location
-    save_store_location(settings.root, place)
-    if former.store == "raft" and place.store != "raft":
+    location = migration_destination(reason.move) if isinstance(reason, StoreMoved) else reason.location
+    save_store_location(settings.root, location)
+    if previous.store == "raft" and location.store != "raft":
         await asyncio.to_thread(shutil.rmtree, settings.root / "raft", ignore_errors=True)
-    log.info("the cluster's state moved", to=place.store, prefix=place.prefix)
+    log.info("the cluster's state moved", to=location.store, prefix=location.prefix)
 
 
 async def _seed_new_log(settings: Settings, node_id: str, moved: StoreMoved, log_keys: Sequence[bytes]) -> None:
@@ -100,11 +100,13 @@ async def _seed_new_log(settings: Settings, node_id: str, moved: StoreMoved, log
     if move.store == "raft":
         from manager.store.raft.seeding import seed_raft_log
 
-        folder = Path(settings.root) / "raft"
+        directory = Path(settings.root) / "raft"
         if node_id not in move.members:  # promoted later, so it joins like any new manager
-            await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+            await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
             return None
-        await asyncio.to_thread(seed_raft_log, folder, node_id, move.members, move.token, moved.index, state, log_keys)
+        await asyncio.to_thread(
+            seed_raft_log, directory, node_id, move.members, move.token, moved.index, state, log_keys
+        )
         return None
     from manager.store.etcd.factory import create_etcd_client
     from manager.store.etcd.seeding import seed_etcd_log
@@ -126,4 +128,4 @@ def _raise_if_cancelled(error: BaseException) -> None:
 
 
 def _find_migration_signal(error: BaseException) -> StoreMoved | StoreRedirect | None:
-    return next((one for one in leaf_exceptions(error) if isinstance(one, StoreMoved | StoreRedirect)), None)
+    return next((leaf for leaf in leaf_exceptions(error) if isinstance(leaf, StoreMoved | StoreRedirect)), None)

@@ -68,8 +68,8 @@ class AddressPool:
         """Allocate the IPv6 address that embeds this IPv4 address. Return None if it is out of range or in use."""
         first = int(self.subnet.network_address)
         paired = first + address
-        room = self.subnet.version == 6 and self.subnet.prefixlen <= _MAX_PAIRED_PREFIX_LENGTH
-        return self.allocate_exact(paired) if room and self._low <= paired <= self._high else None
+        fits = self.subnet.version == 6 and self.subnet.prefixlen <= _MAX_PAIRED_PREFIX_LENGTH
+        return self.allocate_exact(paired) if fits and self._low <= paired <= self._high else None
 
     def allocate(self) -> str | None:
         """Allocate the next free address. Return None if the pool is exhausted."""
@@ -104,44 +104,44 @@ class AddressAllocator:
     def allocate(self) -> list[str] | None:
         """Allocate one address per address family of the network. Return None if any family is exhausted."""
         families = self._pools_by_family()
-        found: dict[int, str] = {}
+        allocated: dict[int, str] = {}
         for version in families:
-            if address := self._allocate_in_family(version, found):
-                found[version] = address
-        return list(found.values()) if found and len(found) == len(families) else None
+            if address := self._allocate_in_family(version, allocated):
+                allocated[version] = address
+        return list(allocated.values()) if allocated and len(allocated) == len(families) else None
 
-    def allocate_requested(self, wishes: Sequence[str]) -> list[str]:
-        """Allocate the requested addresses (`wishes`, without prefix length), and a free address for each remaining family.
+    def allocate_requested(self, requested: Sequence[str]) -> list[str]:
+        """Allocate the requested addresses (given without prefix length), and a free address for each remaining family.
 
         Raises InvalidArgument if an address is in none of the subnets, Forbidden if it is in use, and Conflict if a family is
         exhausted.
         """
         name = self.network.spec.name
-        given = {6 if ":" in wish else 4: self._allocate_exact(wish) for wish in wishes}
+        allocated = {6 if ":" in ip else 4: self._allocate_exact(ip) for ip in requested}
         for version in self._pools_by_family():
-            if version not in given:
-                if not (address := self._allocate_in_family(version, given)):
+            if version not in allocated:
+                if not (address := self._allocate_in_family(version, allocated)):
                     raise Conflict(f"no address is free on network {name}: remove containers or use a larger subnet")
-                given[version] = address
-        return list(given.values())
+                allocated[version] = address
+        return list(allocated.values())
 
-    def _allocate_in_family(self, version: int, given: Mapping[int, str]) -> str | None:
-        """Allocate a free address of one family. For IPv6, prefer the address paired with the IPv4 address in `given`."""
+    def _allocate_in_family(self, version: int, allocated: Mapping[int, str]) -> str | None:
+        """Allocate a free address of one family. For IPv6, prefer the address paired with the IPv4 address in `allocated`."""
         pools = self._pools_by_family()[version]
-        if version == 6 and 4 in given:
-            paired = (pool.allocate_paired(address_to_int(given[4])) for pool in pools)
+        if version == 6 and 4 in allocated:
+            paired = (pool.allocate_paired(address_to_int(allocated[4])) for pool in pools)
             return next(filter(None, paired), None) or _allocate_from_pools(pools)
         return _allocate_from_pools(pools)
 
-    def _allocate_exact(self, wish: str) -> str:
-        number, version = address_to_int(wish), 6 if ":" in wish else 4
+    def _allocate_exact(self, address: str) -> str:
+        number, version = address_to_int(address), 6 if ":" in address else 4
         pool = next((pool for pool in self._pools if pool.contains(number, version)), None)
         if pool is None:
-            raise InvalidArgument(f"invalid address {wish}: It does not belong to any of this network's subnets")
-        taken = pool.allocate_exact(number)
-        if taken is None:
-            raise Forbidden(f"Address already in use: {wish}")
-        return taken
+            raise InvalidArgument(f"invalid address {address}: It does not belong to any of this network's subnets")
+        allocated = pool.allocate_exact(number)
+        if allocated is None:
+            raise Forbidden(f"Address already in use: {address}")
+        return allocated
 
     def _pools_by_family(self) -> dict[int, list[AddressPool]]:
         families: dict[int, list[AddressPool]] = {}
@@ -154,7 +154,7 @@ def _allocate_from_pools(pools: Iterable[AddressPool]) -> str | None:
     return next(filter(None, (pool.allocate() for pool in pools)), None)
 
 
-def _used_addresses(view: View, network_id: str, but: str) -> Iterator[int]:
+def _used_addresses(view: View, network_id: str, exclude: str) -> Iterator[int]:
     for service in view.find(Service, "network", network_id):
         for vip in service.endpoint.virtual_ips:
             if vip.network_id == network_id:
@@ -164,7 +164,7 @@ def _used_addresses(view: View, network_id: str, but: str) -> Iterator[int]:
             yield from map(address_to_int, _task_addresses(task, network_id))
     for node in view.find(Node, "network", network_id):
         for guest in node.guests:
-            if guest.network_id == network_id and guest.container_id != but:
+            if guest.network_id == network_id and guest.container_id != exclude:
                 yield from map(address_to_int, guest.addresses)
         for attachment in node.attachments:
             if attachment.network_id == network_id:

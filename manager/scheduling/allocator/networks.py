@@ -27,10 +27,10 @@ def is_network_allocated(network: Network) -> bool:
 def allocate_network(view: View, network: Network) -> Network | None:
     """Return the network with its subnets, gateways and VNI allocated, or None if the address pool is exhausted."""
     used = [*overlay_subnets(view, network.id), *_lingering_subnets(view), *_node_addresses(view)]
-    wanted = list(network.spec.ipam.config) if network.spec.ipam else []
-    versions = {ip_network(pool.subnet).version for pool in wanted if pool.subnet}
+    pools = list(network.spec.ipam.config) if network.spec.ipam else []
+    versions = {ip_network(pool.subnet).version for pool in pools if pool.subnet}
     if 4 not in versions and network.spec.enable_ipv4 is not False:
-        wanted.insert(
+        pools.insert(
             0,
             IPAMPool(
                 subnet=_first_free_subnet(_default_pools(view), [*used, *_node_local_subnets(view)])
@@ -38,35 +38,35 @@ def allocate_network(view: View, network: Network) -> Network | None:
             ),
         )
     if 6 not in versions and network.spec.enable_ipv6:
-        wanted.append(IPAMPool(subnet=_first_free_subnet([(IPV6_POOL, 64)], used)))
-    if not all(pool.subnet for pool in wanted):
+        pools.append(IPAMPool(subnet=_first_free_subnet([(IPV6_POOL, 64)], used)))
+    if not all(pool.subnet for pool in pools):
         return None
-    given = network.spec.ipam or IPAM()
-    return replace(network, vni=_allocate_vni(view, network), ipam=replace(given, config=[*map(_with_gateway, wanted)]))
+    ipam = network.spec.ipam or IPAM()
+    return replace(network, vni=_allocate_vni(view, network), ipam=replace(ipam, config=[*map(_with_gateway, pools)]))
 
 
 def has_subnet_collision(view: View, network: Network) -> bool:
     """Return whether an older network overlaps this one. Networks that are created concurrently can choose the same subnet."""
-    own = [ip_network(pool.subnet) for pool in network.ipam.config]
+    subnets = [ip_network(pool.subnet) for pool in network.ipam.config]
     return any(
-        one.version == subnet.version and one.overlaps(subnet)
+        candidate.version == subnet.version and candidate.overlaps(subnet)
         for other in view.all(Network)
         if other.version.index < network.version.index and other.spec.driver == "overlay"
         for subnet in (ip_network(pool.subnet) for pool in other.ipam.config)
-        for one in own
+        for candidate in subnets
     )
 
 
-def overlay_subnets(view: View, but: str = "") -> Iterator[Subnet]:
-    """Yield the requested or allocated subnets of all overlay networks, except the network with ID `but`."""
-    return (subnet for _, subnet in subnets_with_networks(view, but))
+def overlay_subnets(view: View, exclude: str = "") -> Iterator[Subnet]:
+    """Yield the requested or allocated subnets of all overlay networks, except the network with ID `exclude`."""
+    return (subnet for _, subnet in subnets_with_networks(view, exclude))
 
 
-def subnets_with_networks(view: View, but: str = "") -> Iterator[tuple[Network, Subnet]]:
-    """Yield (network, subnet) for all overlay networks, except the network with ID `but`."""
+def subnets_with_networks(view: View, exclude: str = "") -> Iterator[tuple[Network, Subnet]]:
+    """Yield (network, subnet) for all overlay networks, except the network with ID `exclude`."""
     for network in view.all(Network):
         pools = network.ipam.config or (network.spec.ipam.config if network.spec.ipam else [])
-        if network.id != but and network.spec.driver == "overlay":
+        if network.id != exclude and network.spec.driver == "overlay":
             yield from ((network, ip_network(pool.subnet)) for pool in pools if pool.subnet)
 
 
@@ -76,7 +76,7 @@ def _lingering_subnets(view: View) -> Iterator[Subnet]:
         if view.get(Network, id) is None:
             task = next((task for task in view.find(Task, "network", id) if not task.status.state.terminal), None)
             attached = (a for a in task.networks_attachments if a.network_id == id) if task else ()
-            yield from (ip_interface(address).network for one in attached for address in one.addresses)
+            yield from (ip_interface(address).network for attachment in attached for address in attachment.addresses)
 
 
 def _node_addresses(view: View) -> Iterator[Subnet]:
@@ -111,10 +111,10 @@ def _first_free_subnet(pools: list[tuple[str, int]], used: list[Subnet]) -> str:
         network = ip_network(pool)
         step = 1 << (network.max_prefixlen - size)
         start, end = int(network.network_address), int(network.broadcast_address)
-        inside = sorted(
+        ranges = sorted(
             (int(s.network_address), int(s.broadcast_address)) for s in used if s.version == network.version
         )
-        for low, high in inside:
+        for low, high in ranges:
             if low < start + step and high >= start:
                 start += (high - start) // step * step + step
         if start + step - 1 <= end:
@@ -131,9 +131,9 @@ def _with_gateway(pool: IPAMPool) -> IPAMPool:
 
 
 def _allocate_vni(view: View, network: Network) -> int:
-    wanted = network.spec.options.get(VNI_OPTION, "").split(",")[0]
-    if wanted:
-        return int(wanted)
+    requested = network.spec.options.get(VNI_OPTION, "").split(",")[0]
+    if requested:
+        return int(requested)
     # Start from a hash of the ID, to avoid the VNI of a recently deleted network that nodes may still have.
     used, first = {other.vni for other in view.all(Network)}, crc32(network.id.encode()) % _VNI_HASH_RANGE
     return next(vni for vni in count(FIRST_VNI + first) if vni not in used)

@@ -26,16 +26,16 @@ def allocate_ingress_addresses(view: View) -> Iterator[Put]:
     network = _active_ingress_network(view)
     if network is None or not (waiting := _nodes_without_address(view, network)):
         return
-    free = AddressAllocator(view, network)
+    allocator = AddressAllocator(view, network)
     for node in sorted(waiting, key=lambda node: node.id):
-        if addresses := free.allocate():
+        if addresses := allocator.allocate():
             yield Put(replace(node, attachments=[NetworkAttachment(network_id=network.id, addresses=addresses)]))
 
 
 def node_network_errors(view: View) -> dict[str, str]:
     """Return, by node ID, a message about what prevents cluster networking from working on that node."""
-    found = [subnet_overlap_warnings(view), ingress_exhaustion_warnings(view), _port_conflicts(view)]
-    return {node.id: "; ".join(told[node.id] for told in found if node.id in told) for node in view.all(Node)}
+    sources = [subnet_overlap_warnings(view), ingress_exhaustion_warnings(view), _port_conflicts(view)]
+    return {node.id: "; ".join(errors[node.id] for errors in sources if node.id in errors) for node in view.all(Node)}
 
 
 def _port_conflicts(view: View) -> dict[str, str]:
@@ -52,17 +52,18 @@ def subnet_overlap_warnings(view: View) -> dict[str, str]:
     This happens when a node joins or moves after the subnet was allocated. Many nodes share a subnet, so each subnet is checked
     only once.
     """
-    nearby = {text for node in view.all(Node) for text in node.description.subnets}
-    given = list(subnets_with_networks(view)) if nearby else []
-    met = {text: found for text in nearby if (found := _describe_overlap(text, given))}
-    return {node.id: met[text] for node in view.all(Node) for text in node.description.subnets if text in met}
+    host_subnets = {cidr for node in view.all(Node) for cidr in node.description.subnets}
+    overlays = list(subnets_with_networks(view)) if host_subnets else []
+    overlaps = {cidr: warning for cidr in host_subnets if (warning := _describe_overlap(cidr, overlays))}
+    return {node.id: overlaps[cidr] for node in view.all(Node) for cidr in node.description.subnets if cidr in overlaps}
 
 
-def _describe_overlap(nearby: str, given: Iterable[tuple[Network, Subnet]]) -> str:
-    for network, subnet in given:
-        if subnet.overlaps(ip_network(nearby)):
+def _describe_overlap(host_subnet: str, overlays: Iterable[tuple[Network, Subnet]]) -> str:
+    for network, subnet in overlays:
+        if subnet.overlaps(ip_network(host_subnet)):
             return (
-                f"this node's machine is in {nearby}, and network {network.spec.name} has {subnet}: not all of both is reached from here; "
+                f"this node's machine is in {host_subnet}, and network {network.spec.name} has {subnet}: "
+                "not all of both is reached from here; "
                 "create the network again with another subnet"
             )
     return ""

@@ -33,26 +33,23 @@ class NetworkAllocators:
             self._allocators[id] = AddressAllocator(self._view, network)
         return self._allocators[id]
 
-    def allocate(self, id: str, wishes: Sequence[str] = ()) -> list[str]:
-        """Allocate addresses on the network, including those requested in `wishes`.
-
-        Raises Conflict, with a user-facing message, on failure.
-        """
-        addresses = self.for_network(id)
-        if addresses is None:
+    def allocate(self, id: str, requested: Sequence[str] = ()) -> list[str]:
+        """Allocate addresses on the network, including the requested ones. Raises Conflict, with a user-facing message, on failure."""
+        allocator = self.for_network(id)
+        if allocator is None:
             raise Conflict(f"network {id} has no subnet yet", ("network", id))
-        if wishes:
+        if requested:
             try:
-                return addresses.allocate_requested(wishes)
+                return allocator.allocate_requested(requested)
             except (Forbidden, InvalidArgument) as error:
                 raise Conflict(error.message, ("network", id)) from None
-        taken = addresses.allocate()
-        if taken is None:
-            name = addresses.network.spec.name
+        allocated = allocator.allocate()
+        if allocated is None:
+            name = allocator.network.spec.name
             raise Conflict(
                 f"no address is free on network {name}: remove tasks or use a larger subnet", ("network", id)
             )
-        return taken
+        return allocated
 
 
 def find_ingress_network(view: View) -> Network | None:
@@ -79,13 +76,13 @@ def allocate_endpoint(view: View, service: Service, networks: NetworkAllocators)
 
 
 def is_endpoint_allocated(view: View, service: Service) -> bool:
-    has = {vip.network_id for vip in service.endpoint.virtual_ips}
-    wanted = (
+    actual = {vip.network_id for vip in service.endpoint.virtual_ips}
+    desired = (
         {network.id for network in service_overlay_networks(view, service)}
         if _endpoint_spec(service).mode != "dnsrr"
         else set()
     )
-    return service.endpoint.spec == _endpoint_spec(service) and has == wanted
+    return service.endpoint.spec == _endpoint_spec(service) and actual == desired
 
 
 def all_published_ports(view: View, but: str) -> Iterable[tuple[Service, PortConfig]]:
@@ -103,18 +100,20 @@ def _allocate_ports(view: View, service: Service, spec: EndpointSpec) -> list[Po
         (p.protocol, p.published_port) for _, p in all_published_ports(view, service.id) if p.publish_mode == "ingress"
     }
     taken |= {(port.protocol, port.published_port) for port in claimed_ports(spec.ports)}
-    before = {
+    previous = {
         _port_identity(p): p.published_port
         for p in service.endpoint.ports
         if (p.protocol, p.published_port) not in taken
     }
     numbers = {
-        _port_identity(port): before[_port_identity(port)] for port in spec.ports if _port_identity(port) in before
+        _port_identity(port): previous[_port_identity(port)] for port in spec.ports if _port_identity(port) in previous
     }
     taken |= {(identity[1], number) for identity, number in numbers.items()}
-    told = {_port_identity(p): p.health_port for p in service.endpoint.ports if ("tcp", p.health_port) not in taken}
-    taken |= {("tcp", number) for number in told.values()}
-    return [_with_health_port(_with_published_port(port, numbers, taken), told, taken) for port in spec.ports]
+    health_ports = {
+        _port_identity(p): p.health_port for p in service.endpoint.ports if ("tcp", p.health_port) not in taken
+    }
+    taken |= {("tcp", number) for number in health_ports.values()}
+    return [_with_health_port(_with_published_port(port, numbers, taken), health_ports, taken) for port in spec.ports]
 
 
 def _needs_published_port(port: PortConfig) -> bool:
@@ -125,10 +124,10 @@ def _needs_health_port(port: PortConfig) -> bool:
     return port.policy == "local" and not port.health_port
 
 
-def _with_health_port(port: PortConfig, told: dict[_PortIdentity, int], taken: set[tuple[str, int]]) -> PortConfig:
+def _with_health_port(port: PortConfig, previous: dict[_PortIdentity, int], taken: set[tuple[str, int]]) -> PortConfig:
     if not _needs_health_port(port):
         return port
-    number = told.pop(_port_identity(port), 0) or _free_port(taken, "tcp")
+    number = previous.pop(_port_identity(port), 0) or _free_port(taken, "tcp")
     taken.add(("tcp", number))
     return replace(port, health_port=number)
 

@@ -37,31 +37,33 @@ class TaskMove(NamedTuple):
 
 
 def plan_moves(
-    view: View, loads: Iterable[NodeLoad], limit: int, but: Collection[str] = (), *, at_once: bool = False
+    view: View, loads: Iterable[NodeLoad], limit: int, exclude: Collection[str] = (), *, at_once: bool = False
 ) -> list[TaskMove]:
     """Return up to `limit` moves.
 
-    `loads` covers all nodes, and `but` lists the IDs of services to skip. With `at_once`, the moves will run concurrently, so
+    `loads` covers all nodes, and `exclude` lists the IDs of services to skip. With `at_once`, the moves will run concurrently, so
     each service is limited to its update parallelism.
     """
-    board = SimulatedLoads(loads)
+    simulation = SimulatedLoads(loads)
     services = sorted(view.all(Service), key=lambda service: service.spec.name)
-    free = [service for service in services if service.id not in but and not unmovable_reason(service)]
-    found: list[TaskMove] = []
-    for evens in (False, True):
+    movable = [service for service in services if service.id not in exclude and not unmovable_reason(service)]
+    moves: list[TaskMove] = []
+    for even_totals in (False, True):
         while True:
-            before = len(found)
-            for service in free:
-                own = _update_parallelism(service) if at_once else 0
-                moved = {move.task.id for move in found}
-                found += islice(_plan_service_moves(view, service, board, moved, evens), own or limit)
-                if len(found) >= limit:
-                    return found[:limit]
-            if at_once and found:
-                return found
-            if len(found) == before:
+            before = len(moves)
+            for service in movable:
+                parallelism = _update_parallelism(service) if at_once else 0
+                moved = {move.task.id for move in moves}
+                moves += islice(
+                    _plan_service_moves(view, service, simulation, moved, even_totals), parallelism or limit
+                )
+                if len(moves) >= limit:
+                    return moves[:limit]
+            if at_once and moves:
+                return moves
+            if len(moves) == before:
                 break
-    return found
+    return moves
 
 
 def unmovable_reason(service: Service) -> str:
@@ -75,9 +77,9 @@ def unmovable_reason(service: Service) -> str:
         return "they start one by one"
     if awaits_dependencies(service) or service.trial or (status is not None and status.completed_at is None):
         return "its update is not over"
-    is_alone = (desired_replicas(service.spec.mode) or 0) < 2 and update.order != "start-first"
+    is_singleton = (desired_replicas(service.spec.mode) or 0) < 2 and update.order != "start-first"
     return _node_affinity_reason(service.spec) or (
-        "there is one replica, and updates are not start-first" if is_alone else ""
+        "there is one replica, and updates are not start-first" if is_singleton else ""
     )
 
 
@@ -89,7 +91,7 @@ def _node_affinity_reason(spec: ServiceSpec) -> str:
         return "they have data on their node"
     if any(port.publish_mode == "host" for port in ports):
         return "they have ports of their node"
-    if any(one.ipv4_address or one.ipv6_address or one.mac_address for one in networks):
+    if any(n.ipv4_address or n.ipv6_address or n.mac_address for n in networks):
         return "they have addresses of their own"
     return ""
 
@@ -121,11 +123,11 @@ class SimulatedLoads:
             key=lambda load: load.services[service_id],
         )
 
-    def move(self, task: Task, to: NodeLoad, wanted: Reservation) -> None:
+    def move(self, task: Task, target: NodeLoad, reservation: Reservation) -> None:
         source = self.loads[task.node_id]
         source.tasks -= 1
         source.services[task.service_id] -= 1
-        to.add_task(task, wanted)
+        target.add_task(task, reservation)
 
 
 def _copy_load(load: NodeLoad) -> NodeLoad:
@@ -151,17 +153,17 @@ class ServiceSpread:
             for depth in range(1, len(branch) + 1):
                 self._counts[branch[:depth]] += load.services[self._id]
 
-    def improves_balance(self, source: NodeLoad, target: NodeLoad, evens: bool) -> bool:
+    def improves_balance(self, source: NodeLoad, target: NodeLoad, even_totals: bool) -> bool:
         """Return whether moving a task to `target` improves the spread.
 
-        With `evens`, evening out the nodes' total task counts also qualifies.
+        With `even_totals`, evening out the nodes' total task counts also qualifies.
         """
-        one, other = self.branch(source), self.branch(target)
-        if one != other:
-            depth = next(depth for depth in count(1) if one[:depth] != other[:depth])
-            return self._counts[one[:depth]] - self._counts[other[:depth]] > 1
+        src, dst = self.branch(source), self.branch(target)
+        if src != dst:
+            depth = next(depth for depth in count(1) if src[:depth] != dst[:depth])
+            return self._counts[src[:depth]] - self._counts[dst[:depth]] > 1
         difference = source.services[self._id] - target.services[self._id]
-        return difference > 1 or (evens and difference == 1 and source.tasks - target.tasks > 1)
+        return difference > 1 or (even_totals and difference == 1 and source.tasks - target.tasks > 1)
 
     def branch(self, load: NodeLoad) -> tuple[str, ...]:
         """Return the node's values for the spread labels."""
@@ -169,40 +171,42 @@ class ServiceSpread:
 
 
 def _plan_service_moves(
-    view: View, service: Service, board: SimulatedLoads, moved: Collection[str], evens: bool
+    view: View, service: Service, simulation: SimulatedLoads, moved: Collection[str], even_totals: bool
 ) -> Iterator[TaskMove]:
-    steady = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
-    tasks = {task.id: task for task in steady if task.id not in moved}
-    while found := _best_move(service, board, tasks.values(), evens):
-        board.move(found.task, board.loads[found.node_id], task_reservation(service.spec.task_template))
-        del tasks[found.task.id]
-        yield found
+    movable = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
+    tasks = {task.id: task for task in movable if task.id not in moved}
+    while move := _best_move(service, simulation, tasks.values(), even_totals):
+        simulation.move(move.task, simulation.loads[move.node_id], task_reservation(service.spec.task_template))
+        del tasks[move.task.id]
+        yield move
 
 
 def _is_movable(service: Service, task: Task) -> bool:
     status = task.status
-    runs = status.state is TaskState.RUNNING and status.healthy and not status.err
-    return runs and task.desired_state is TaskState.RUNNING and task.spec_version == service.spec_version
+    healthy = status.state is TaskState.RUNNING and status.healthy and not status.err
+    return healthy and task.desired_state is TaskState.RUNNING and task.spec_version == service.spec_version
 
 
-def _best_move(service: Service, board: SimulatedLoads, tasks: Iterable[Task], evens: bool) -> TaskMove | None:
+def _best_move(
+    service: Service, simulation: SimulatedLoads, tasks: Iterable[Task], even_totals: bool
+) -> TaskMove | None:
     """Return a move from the most loaded node to the least loaded node that accepts the task."""
-    spread, template = ServiceSpread(service, board), service.spec.task_template
+    spread, template = ServiceSpread(service, simulation), service.spec.task_template
     by_node = {task.node_id: task for task in sorted(tasks, key=attrgetter("slot"))}
     sources = sorted(
-        (board.loads[id] for id in by_node if id in board.loads),
+        (simulation.loads[id] for id in by_node if id in simulation.loads),
         key=lambda load: (-load.services[service.id], -load.tasks, load.node.id),
     )
     for source in _busiest_per_branch(spread, sources):
         task, done = by_node[source.node.id], set()
-        for target in board.targets(service.id):
+        for target in simulation.targets(service.id):
             if (branch := spread.branch(target)) in done:
                 continue
-            if not spread.improves_balance(source, target, evens):
+            if not spread.improves_balance(source, target, even_totals):
                 done.add(branch)  # later nodes in this branch are no better
                 if not branch:
                     break
-            elif all(one.check(target) for one in task_filters(task, template)):
+            elif all(f.check(target) for f in task_filters(task, template)):
                 return TaskMove(service, task, target.node.id)
     return None
 
@@ -212,7 +216,7 @@ def _busiest_per_branch(spread: ServiceSpread, sources: Iterable[NodeLoad]) -> I
 
     If moving a task from it does not help, moving one from another node of the branch cannot either.
     """
-    found: dict[tuple[str, ...], NodeLoad] = {}
+    busiest: dict[tuple[str, ...], NodeLoad] = {}
     for source in sources:
-        found.setdefault(spread.branch(source), source)
-    return found.values()
+        busiest.setdefault(spread.branch(source), source)
+    return busiest.values()

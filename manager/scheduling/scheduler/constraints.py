@@ -34,16 +34,16 @@ class Constraint:
         )
 
     def allows(self, node: Node) -> bool:
-        found = self._get_value(node)
-        return (found is not None and found.lower() == self._expected) is self._equal
+        value = self._get_value(node)
+        return (value is not None and value.lower() == self._expected) is self._equal
 
 
 @lru_cache(maxsize=4096)
 def parse_constraint(text: str) -> Constraint:
     """Parse a constraint expression. Raises InvalidArgument if it is malformed."""
     for operator in ("==", "!="):
-        key, found, value = (part.strip() for part in text.partition(operator))
-        if found:
+        key, separator, value = (part.strip() for part in text.partition(operator))
+        if separator:
             return Constraint(_validate_key_and_value(text, key, value), operator == "==", value)
     raise InvalidArgument(f"invalid placement constraint {text!r}: constraint expected one operator from ==, !=")
 
@@ -52,10 +52,12 @@ def fits_platform(node: Node, platforms: list[Platform]) -> bool:
     """Return whether the node matches one of the platforms. An empty list, OS or architecture matches anything."""
     if not platforms:
         return True
-    own = node.description.platform
+    actual = node.description.platform
     return any(
-        (not p.os or p.os.lower() == own.os.lower())
-        and (not p.architecture or normalize_architecture(p.architecture) == normalize_architecture(own.architecture))
+        (not p.os or p.os.lower() == actual.os.lower())
+        and (
+            not p.architecture or normalize_architecture(p.architecture) == normalize_architecture(actual.architecture)
+        )
         for p in platforms
     )
 
@@ -65,18 +67,18 @@ def normalize_architecture(name: str) -> str:
     return _GO_ARCHITECTURES.get(name.lower(), name.lower())
 
 
-def _validate_key_and_value(text: str, given: str, value: str) -> str:
+def _validate_key_and_value(text: str, raw_key: str, value: str) -> str:
     """Validate a constraint's key and value, and return the key for lookup. Only label keys are case-sensitive."""
-    key = given.lower()
+    key = raw_key.lower()
     label = any(key.startswith(prefix) and key != prefix for prefix in _LABEL_PREFIXES)
-    if not _KEY_PATTERN.fullmatch(given) or not (label or key in NODE_ATTRIBUTES):
+    if not _KEY_PATTERN.fullmatch(raw_key) or not (label or key in NODE_ATTRIBUTES):
         raise InvalidArgument(
-            f"invalid placement constraint {text!r}: key '{given}' is invalid,"
+            f"invalid placement constraint {text!r}: key '{raw_key}' is invalid,"
             f" use {', '.join(NODE_ATTRIBUTES)}, node.labels.<key> or engine.labels.<key>"
         )
     if not _VALUE_PATTERN.fullmatch(value):
         raise InvalidArgument(f"invalid placement constraint {text!r}: value '{value}' is invalid")
-    return given if label else key
+    return raw_key if label else key
 
 
 _ATTRIBUTE_GETTERS: dict[str, AttributeGetter] = {
@@ -95,12 +97,12 @@ def _label_getter(key: str) -> AttributeGetter:
     return lambda node: node.description.engine.labels.get(label)
 
 
-def _ip_getter(wanted: str) -> AttributeGetter:
-    return lambda node: wanted if _in_network(node.status.addr, wanted) else None
+def _ip_getter(network: str) -> AttributeGetter:
+    return lambda node: network if _in_network(node.status.addr, network) else None
 
 
-def _in_network(address: str, wanted: str) -> bool:
+def _in_network(address: str, network: str) -> bool:
     try:
-        return ipaddress.ip_address(address) in ipaddress.ip_network(wanted, strict=False)
+        return ipaddress.ip_address(address) in ipaddress.ip_network(network, strict=False)
     except ValueError:
         return False

@@ -73,8 +73,8 @@ class PlatformFilter:
         return fits
 
     def explain(self, count: int, *, alone: bool) -> str:
-        wanted = " or ".join(map(_format_platform, self._platforms))
-        return f"the image is for {wanted}, and {_format_node_count(count)} for {' or '.join(sorted(self._rejected_platforms))}"
+        supported = " or ".join(map(_format_platform, self._platforms))
+        return f"the image is for {supported}, and {_format_node_count(count)} for {' or '.join(sorted(self._rejected_platforms))}"
 
 
 class PinnedNodeFilter:
@@ -153,8 +153,8 @@ class ExternalVolumeFilter:
         self._names = frozenset(names)
 
     def check(self, load: NodeLoad) -> bool:
-        there = load.node.description.volumes
-        return there is None or self._names.issubset(there)
+        volumes = load.node.description.volumes
+        return volumes is None or self._names.issubset(volumes)
 
     def explain(self, count: int, *, alone: bool) -> str:
         names = ", ".join(sorted(self._names))
@@ -168,7 +168,7 @@ class ExternalVolumeFilter:
 class VolumeLocalityFilter:
     """Requires the node to have the data of the task's volumes, unless no node has it yet.
 
-    `places` maps each volume name to the IDs of the nodes that have it, and `why` formats the explanation.
+    It takes the IDs of the nodes that have each volume, by volume name, and a callback that formats the explanation.
     """
 
     fixed = False
@@ -241,10 +241,10 @@ def task_filters(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
     """
     placement = spec.placement or _UNCONSTRAINED
     yield from placement_filters(placement)
-    if beyond := required_features(spec, task.endpoint_ports):
-        yield FeatureFilter(beyond)
-    if (wanted := task_reservation(spec)) != NO_RESERVATION:
-        yield ResourceFilter(wanted)
+    if features := required_features(spec, task.endpoint_ports):
+        yield FeatureFilter(features)
+    if (reservation := task_reservation(spec)) != NO_RESERVATION:
+        yield ResourceFilter(reservation)
     if task.endpoint_ports:
         yield HostPortFilter(task.endpoint_ports)
     if networks := [*overlay_network_ids(task)]:
@@ -258,7 +258,7 @@ def task_filters(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
 class FilterPipeline:
     """Runs nodes through the filters while a group is being placed, and counts each filter's rejections for the error message.
 
-    `away` holds the unschedulable nodes. It is consumed only when `reason` is read.
+    The iterable of unschedulable nodes is consumed only when `reason` is read.
     """
 
     def __init__(self, filters: Iterable[NodeFilter], away: Iterable[NodeLoad]) -> None:
@@ -280,11 +280,12 @@ class FilterPipeline:
     @cached_property
     def reason(self) -> str:
         """The error message for a task that fits on no node. It is cached, so read it only after all nodes have been rejected."""
-        away = Counter(map(_unschedulable_reason, self._unschedulable))
-        alone = len(self._rejections) + len(away) == 1
+        unschedulable = Counter(map(_unschedulable_reason, self._unschedulable))
+        alone = len(self._rejections) + len(unschedulable) == 1
         reasons = [filter.explain(count, alone=alone) for filter, count in self._rejections.most_common()]
         reasons += [
-            f"{_format_node_count(count)} {'is' if count == 1 else 'are'} {what}" for what, count in away.most_common()
+            f"{_format_node_count(count)} {'is' if count == 1 else 'are'} {state}"
+            for state, count in unschedulable.most_common()
         ]
         return f"no suitable node ({'; '.join(reasons)})" if reasons else "no suitable node"
 

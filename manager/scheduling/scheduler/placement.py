@@ -26,8 +26,8 @@ class SpreadLeaf:
     def __init__(self, service_id: str, loads: Sequence[NodeLoad], troubled: frozenset[str]) -> None:
         self._service = service_id
         self._faulty_nodes = troubled
-        apart = [load for load in loads if service_id in load.services or (troubled and load.node.id in troubled)]
-        self._heap = [self._heap_entry(load) for load in apart]
+        ranked = [load for load in loads if service_id in load.services or (troubled and load.node.id in troubled)]
+        self._heap = [self._heap_entry(load) for load in ranked]
         self.count = sum(entry[1] for entry in self._heap)
         heapq.heapify(self._heap)
         self._unused_nodes = (load for load in loads if not self._belongs_in_heap(load))
@@ -86,15 +86,15 @@ class SpreadBranch:
 
 
 def build_spread_tree(
-    service_id: str, loads: Sequence[NodeLoad], keys: Sequence[str], troubled: frozenset[str]
+    service_id: str, loads: Sequence[NodeLoad], keys: Sequence[str], faulty: frozenset[str]
 ) -> SpreadBranch | SpreadLeaf:
     """Group the nodes by the spread descriptors in `keys`, outermost first. `loads` must be sorted by ascending task count."""
     if not keys:
-        return SpreadLeaf(service_id, loads, troubled)
+        return SpreadLeaf(service_id, loads, faulty)
     groups: dict[str, list[NodeLoad]] = {}
     for load in loads:
         groups.setdefault(node_label_value(load.node, keys[0]), []).append(load)
-    return SpreadBranch([build_spread_tree(service_id, group, keys[1:], troubled) for group in groups.values()])
+    return SpreadBranch([build_spread_tree(service_id, group, keys[1:], faulty) for group in groups.values()])
 
 
 def spread_labels(spec: TaskSpec) -> list[str]:
@@ -107,16 +107,16 @@ def preference_warnings(spec: TaskSpec) -> list[str]:
 
     Node attributes get no warning, because tasks are spread over nodes anyway.
     """
-    idle = [text for text in _descriptors(spec) if not _is_label(text) and text not in NODE_ATTRIBUTES]
+    ignored = [text for text in _descriptors(spec) if not _is_label(text) and text not in NODE_ATTRIBUTES]
     return [
         f"the placement preference {text!r} has no effect: use node.labels.<key> or engine.labels.<key>"
-        for text in idle
+        for text in ignored
     ]
 
 
 def _descriptors(spec: TaskSpec) -> list[str]:
-    given = spec.placement.preferences if spec.placement else ()
-    return [preference.spread.spread_descriptor for preference in given if preference.spread]
+    preferences = spec.placement.preferences if spec.placement else ()
+    return [preference.spread.spread_descriptor for preference in preferences if preference.spread]
 
 
 def _is_label(descriptor: str) -> bool:

@@ -22,47 +22,45 @@ class ResourceFilter:
         self._lacking: Counter[str] = Counter()  # by kind, the number of nodes that have too little
 
     def check(self, load: NodeLoad) -> bool:
-        has, wanted = load.node.description.resources, self._reservation
+        capacity, needed = load.node.description.resources, self._reservation
         fits = (
-            (not wanted.nano_cpus or load.nano_cpus + wanted.nano_cpus <= has.nano_cpus)
-            and (not wanted.memory_bytes or load.memory + wanted.memory_bytes <= has.memory_bytes)
-            and (not wanted.generic_resources or claim_generic_resources(load, wanted.generic_resources) is not None)
+            (not needed.nano_cpus or load.nano_cpus + needed.nano_cpus <= capacity.nano_cpus)
+            and (not needed.memory_bytes or load.memory + needed.memory_bytes <= capacity.memory_bytes)
+            and (not needed.generic_resources or claim_generic_resources(load, needed.generic_resources) is not None)
         )
         if not fits:
             self._record_shortage(load)
         return fits
 
     def explain(self, count: int, *, alone: bool) -> str:
-        wishes = self._requested_amounts()
-        if missing := [kind for kind in wishes if self._lacking[kind] == count]:
+        amounts = self._requested_amounts()
+        if missing := [kind for kind in amounts if self._lacking[kind] == count]:
             return "; ".join(
-                f"{kind}: wants {_format_amount(kind, wishes[kind])}, {self._describe_free(kind)}" for kind in missing
+                f"{kind}: wants {_format_amount(kind, amounts[kind])}, {self._describe_free(kind)}" for kind in missing
             )
-        return f"no node has all of it free: {', '.join(f'{kind} {_format_amount(kind, wish)}' for kind, wish in wishes.items())}"
+        return f"no node has all of it free: {', '.join(f'{kind} {_format_amount(kind, amount)}' for kind, amount in amounts.items())}"
 
     def _record_shortage(self, load: NodeLoad) -> None:
-        for kind, wish in self._requested_amounts().items():
+        for kind, amount in self._requested_amounts().items():
             free = _free_amount(load, kind)
             self._max_free[kind] = max(self._max_free[kind], free)
-            self._lacking[kind] += free < wish
+            self._lacking[kind] += free < amount
 
     def _requested_amounts(self) -> dict[str, int]:
         """Return the nonzero reservations by resource kind."""
-        generic = {
-            resource_kind(one): one.discrete.value if one.discrete else 1 for one in self._reservation.generic_resources
-        }
-        found = {CPUS: self._reservation.nano_cpus, MEMORY: self._reservation.memory_bytes, **generic}
-        return {kind: wish for kind, wish in found.items() if wish}
+        generic = {resource_kind(r): r.discrete.value if r.discrete else 1 for r in self._reservation.generic_resources}
+        amounts = {CPUS: self._reservation.nano_cpus, MEMORY: self._reservation.memory_bytes, **generic}
+        return {kind: amount for kind, amount in amounts.items() if amount}
 
     def _describe_free(self, kind: str) -> str:
         return f"at most {_format_amount(kind, self._max_free[kind])} free" if self._max_free[kind] > 0 else "none free"
 
 
 def _free_amount(load: NodeLoad, kind: str) -> int:
-    has = load.node.description.resources
+    capacity = load.node.description.resources
     if kind == CPUS:
-        return has.nano_cpus - load.nano_cpus
-    return has.memory_bytes - load.memory if kind == MEMORY else free_generic_resources(load, kind)
+        return capacity.nano_cpus - load.nano_cpus
+    return capacity.memory_bytes - load.memory if kind == MEMORY else free_generic_resources(load, kind)
 
 
 def _format_amount(kind: str, amount: int) -> str:

@@ -33,9 +33,9 @@ class NodeLoad(msgspec.Struct):
     discrete: Counter[str] = msgspec.field(default_factory=Counter)
     named: set[tuple[str, str]] = msgspec.field(default_factory=set)
 
-    def add_task(self, task: Task, wanted: Reservation) -> None:
-        self.nano_cpus += wanted.nano_cpus
-        self.memory += wanted.memory_bytes
+    def add_task(self, task: Task, reservation: Reservation) -> None:
+        self.nano_cpus += reservation.nano_cpus
+        self.memory += reservation.memory_bytes
         self.tasks += 1
         self.services[task.service_id] += 1
         for network in overlay_network_ids(task):
@@ -91,10 +91,10 @@ class NodeLoadCache:
         return self._all
 
     def _cached_load(self, view: View, node: Node) -> NodeLoad:
-        found = self._loads.get(node.id)
-        if found is None:
-            found = self._loads[node.id] = _compute_load(view, node)
-        return found
+        load = self._loads.get(node.id)
+        if load is None:
+            load = self._loads[node.id] = _compute_load(view, node)
+        return load
 
 
 def _compute_load(view: View, node: Node) -> NodeLoad:
@@ -123,11 +123,11 @@ def port_keys(ports: Iterable[PortConfig]) -> list[tuple[str, int]]:
     return [(port.protocol, port.published_port) for port in ports if port.published_port]
 
 
-def claim_generic_resources(load: NodeLoad, wanted: list[GenericResource]) -> list[GenericResource] | None:
-    """Select generic resources on the node that satisfy `wanted`, or return None if there are too few."""
+def claim_generic_resources(load: NodeLoad, requested: list[GenericResource]) -> list[GenericResource] | None:
+    """Select generic resources on the node that satisfy `requested`, or return None if there are too few."""
     claimed: list[GenericResource] = []
-    for want in wanted:
-        kind, count = resource_kind(want), want.discrete.value if want.discrete else 1
+    for resource in requested:
+        kind, count = resource_kind(resource), resource.discrete.value if resource.discrete else 1
         offers = [offer for offer in load.node.description.resources.generic_resources if resource_kind(offer) == kind]
         chosen = _claim_named(load, offers, count) or _claim_discrete(load, offers, kind, count)
         if chosen is None:

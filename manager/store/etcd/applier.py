@@ -97,8 +97,8 @@ class LogApplier:
 
     async def _watch(self) -> None:
         async with aclosing(self._client.watch(self._keys.log, self.revision + 1, puts_only=True)) as stream:
-            async for told in stream:
-                for event in told.events:
+            async for response in stream:
+                for event in response.events:
                     await self._handle_put(event.kv)
 
     async def _handle_put(self, kv: KeyValue) -> None:
@@ -127,8 +127,8 @@ class LogApplier:
 
     def _advance_revision(self, revision: int) -> None:
         self.revision = max(self.revision, revision)
-        ready = [future for wanted, future in self._waiters if wanted <= self.revision]
-        self._waiters = [(wanted, future) for wanted, future in self._waiters if wanted > self.revision]
+        ready = [future for target, future in self._waiters if target <= self.revision]
+        self._waiters = [(target, future) for target, future in self._waiters if target > self.revision]
         for future in ready:
             if not future.done():
                 future.set_result(None)
@@ -141,6 +141,6 @@ class LogApplier:
                 "etcd lost changes or was restored, so the manager reads it again from the beginning"
             )
         if self.revision >= loaded.pointer.revision and self.epoch:
-            seen = (len(frame.entries) for frame in loaded.frames if frame.revision <= self.revision)
-            if loaded.pointer.index + sum(seen) != self.index:
+            counts = (len(frame.entries) for frame in loaded.frames if frame.revision <= self.revision)
+            if loaded.pointer.index + sum(counts) != self.index:
                 raise ShoalError(f"this manager applied {self.index} entries of the log in etcd, which holds others")

@@ -42,16 +42,16 @@ class ReadBarriers:
 
     async def run(self) -> None:
         """Serve waiting readers until cancelled. Raises ShoalError if etcd's revision went backward."""
-        asked: list[asyncio.Future[int]] = []
+        batch: list[asyncio.Future[int]] = []
         try:
             while True:
                 await self._wake.wait()
                 self._wake.clear()
-                asked, self._readers = self._readers, []
-                await self._read_head_revision(asked)
+                batch, self._readers = self._readers, []
+                await self._read_head_revision(batch)
         finally:
             closed = Unavailable("the log is closed: it cannot tell what is committed")
-            for future in (f for f in (*asked, *self._readers) if not f.done()):
+            for future in (f for f in (*batch, *self._readers) if not f.done()):
                 future.set_exception(closed)
 
     async def probe_watch(self) -> None:
@@ -64,16 +64,16 @@ class ReadBarriers:
                 log.warning("changes in etcd cannot be read now", error=error.message)
 
     async def _read_head_revision(self, readers: list[asyncio.Future[int]]) -> None:
-        seen = self._follower.revision
+        applied = self._follower.revision
         try:
             head = await self._client.range(self._keys.head)
         except Unavailable as error:
             for future in (f for f in readers if not f.done()):
                 future.set_exception(error)
             return
-        if head.header.revision < seen:
+        if head.header.revision < applied:
             raise ShoalError(
-                f"etcd is at revision {head.header.revision}, this manager saw {seen} already: "
+                f"etcd is at revision {head.header.revision}, this manager saw {applied} already: "
                 "etcd lost changes or was restored, so the manager reads it again from the beginning"
             )
         for future in (f for f in readers if not f.done()):

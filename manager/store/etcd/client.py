@@ -54,7 +54,7 @@ class _RetryableError(Exception):
 
 
 class EtcdClient:
-    """Sends requests to the etcd members at `urls`, retrying each for up to `patience` seconds."""
+    """Sends requests to the etcd members at `urls`, retrying each request until its timeout (in seconds) expires."""
 
     def __init__(self, urls: Sequence[str], context: ssl.SSLContext | None = None, patience: float = 10.0) -> None:
         self._urls = list(urls)
@@ -78,11 +78,11 @@ class EtcdClient:
 
     async def read_prefix(self, prefix: bytes, revision: int) -> list[KeyValue]:
         """Return all keys under `prefix` as of `revision`, in key order."""
-        found: list[KeyValue] = []
+        kvs: list[KeyValue] = []
         key, more, limit = prefix, True, PAGE_SIZE
         while more:
             try:
-                answer = await self.range(key, prefix_end(prefix), revision=revision, limit=limit)
+                response = await self.range(key, prefix_end(prefix), revision=revision, limit=limit)
             except _ResponseTooLarge:
                 if limit == 1:
                     raise ShoalError(
@@ -90,10 +90,10 @@ class EtcdClient:
                     ) from None
                 limit = max(limit // 4, 1)
                 continue
-            found += answer.kvs
-            more = answer.more
-            key = found[-1].key + b"\0" if found else key
-        return found
+            kvs += response.kvs
+            more = response.more
+            key = kvs[-1].key + b"\0" if kvs else key
+        return kvs
 
     async def txn(self, compare: Sequence[Op], success: Sequence[Op], failure: Sequence[Op] = ()) -> TxnResponse:
         return await self._call("/v3/kv/txn", {"compare": compare, "success": success, "failure": failure}, TxnResponse)
@@ -131,15 +131,15 @@ class EtcdClient:
             self._switch_member(url)
 
     def _parse_watch_line(self, line: bytes) -> WatchResponse:
-        told = msgspec.json.decode(line, type=WatchLine, strict=False)
-        if told.result is None:
-            raise _RetryableError(str(told.error))
-        if told.result.compact_revision:
+        message = msgspec.json.decode(line, type=WatchLine, strict=False)
+        if message.result is None:
+            raise _RetryableError(str(message.error))
+        if message.result.compact_revision:
             raise RevisionCompacted
-        if told.result.canceled:
-            raise _RetryableError(told.result.cancel_reason)
-        self._check_cluster(told.result.header.cluster_id)
-        return told.result
+        if message.result.canceled:
+            raise _RetryableError(message.result.cancel_reason)
+        self._check_cluster(message.result.header.cluster_id)
+        return message.result
 
     async def _call(self, path: str, body: Any, kind: type[T]) -> T:
         """Send a request with retries. Raises Unavailable if no member responds in time; the request may still take effect."""
@@ -162,13 +162,13 @@ class EtcdClient:
     async def _attempt(self, url: str, data: bytes, kind: type[T]) -> T:
         body = data if len(data) < _MAX_INLINE_BODY else io.BytesIO(data)
         async with self._session.post(url, data=body, timeout=ATTEMPT_TIMEOUT) as response:
-            answer = await response.read()
+            raw = await response.read()
             if response.status != 200:
-                raise _parse_error(answer)
-            told = msgspec.json.decode(answer, type=kind, strict=False)
-            header = getattr(told, "header", None)
+                raise _parse_error(raw)
+            decoded = msgspec.json.decode(raw, type=kind, strict=False)
+            header = getattr(decoded, "header", None)
             self._check_cluster(header.cluster_id if header is not None else 0)
-            return told
+            return decoded
 
     def _check_cluster(self, cluster: int) -> None:
         if cluster and self._cluster_id and cluster != self._cluster_id:
@@ -183,17 +183,17 @@ class EtcdClient:
             self._url_index = (self._url_index + 1) % len(self._urls)
 
     def _unavailable_error(self, error: Exception) -> Unavailable:
-        why = str(error) or type(error).__name__
+        reason = str(error) or type(error).__name__
         return Unavailable(
-            f"no member of etcd at {', '.join(self._urls)} answers ({why}): is it running, with a quorum?"
+            f"no member of etcd at {', '.join(self._urls)} answers ({reason}): is it running, with a quorum?"
         )
 
 
-def _parse_error(answer: bytes) -> Exception:
+def _parse_error(body: bytes) -> Exception:
     try:
-        failure = msgspec.json.decode(answer, type=ErrorResponse)
+        failure = msgspec.json.decode(body, type=ErrorResponse)
     except msgspec.DecodeError:
-        return _RetryableError(answer[:200].decode(errors="replace"))
+        return _RetryableError(body[:200].decode(errors="replace"))
     text = failure.text
     if failure.code == _OUT_OF_RANGE and "compacted" in text:
         return RevisionCompacted()
@@ -214,8 +214,8 @@ async def _read_lines(response: ClientResponse) -> AsyncIterator[bytes]:
         raise _parse_error(await response.read())
     pending: list[bytes] = []
     async for chunk in response.content.iter_any():
-        *whole, rest = chunk.split(b"\n")
-        for line in whole:
+        *lines, rest = chunk.split(b"\n")
+        for line in lines:
             text, pending = b"".join([*pending, line]), []
             if text:
                 yield text

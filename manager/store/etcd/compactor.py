@@ -57,33 +57,33 @@ class Compactor:
                 log.warning("no snapshot could be taken in etcd", error=error.message)
                 await asyncio.sleep(RETRY_DELAY)
 
-    def _should_snapshot(self, follower: LogApplier) -> bool:
-        entries = follower.index - follower.pointer.index
-        return entries >= (1 if self.force_snapshot else self.every) or follower.size >= self._size
+    def _should_snapshot(self, applier: LogApplier) -> bool:
+        entries = applier.index - applier.pointer.index
+        return entries >= (1 if self.force_snapshot else self.every) or applier.size >= self._size
 
-    async def _compact(self, follower: LogApplier) -> None:
-        fence, epoch = self._election.fencing_token(), follower.epoch
-        index, revision, encode = follower.index, follower.revision, self._machine.snapshot()
+    async def _compact(self, applier: LogApplier) -> None:
+        fence, epoch = self._election.fencing_token(), applier.epoch
+        index, revision, encode = applier.index, applier.revision, self._machine.snapshot()
         if not fence:
             raise Unavailable("this manager is not the leader any more")
         state = await asyncio.to_thread(encode)
         written = await write_snapshot(self._client, self._keys, state)
-        pointer = replace(written, index=index, revision=revision, previous=epoch, origin=follower.pointer.origin)
-        kept = self._keys.snapshot(pointer.id)
-        answer = await self._client.txn(
+        pointer = replace(written, index=index, revision=revision, previous=epoch, origin=applier.pointer.origin)
+        prefix = self._keys.snapshot(pointer.id)
+        response = await self._client.txn(
             [*self._election.fence_compares(fence), compare_modified(self._keys.pointer, epoch)],
             [
                 put_op(self._keys.pointer, msgspec.json.encode(pointer)),
                 delete_op(self._keys.entries, self._keys.epoch(self._keys.entries, epoch)),
                 delete_op(self._keys.parts, self._keys.epoch(self._keys.parts, epoch)),
-                delete_op(self._keys.snapshots, kept),
-                delete_op(prefix_end(kept), prefix_end(self._keys.snapshots)),
+                delete_op(self._keys.snapshots, prefix),
+                delete_op(prefix_end(prefix), prefix_end(self._keys.snapshots)),
             ],
         )
-        self.snapshots_taken += answer.succeeded
-        self.force_snapshot = self.force_snapshot and not answer.succeeded
-        await follower.wait_for_revision(answer.header.revision if answer.succeeded else 0)
-        log.info("took a snapshot in etcd", index=index, parts=pointer.parts, counts=answer.succeeded)
+        self.snapshots_taken += response.succeeded
+        self.force_snapshot = self.force_snapshot and not response.succeeded
+        await applier.wait_for_revision(response.header.revision if response.succeeded else 0)
+        log.info("took a snapshot in etcd", index=index, parts=pointer.parts, counts=response.succeeded)
 
 
 async def write_snapshot(client: EtcdClient, keys: KeyLayout, state: bytes) -> SnapshotPointer:

@@ -89,12 +89,12 @@ class Election:
         fence = self.fencing_token()
         if not fence:
             raise Unavailable("this manager does not lead: only the leader can add and remove managers")
-        held = [kv.key for kv in await self._read_candidates() if kv.value == id.encode()]
-        leaving = [*map(delete_op, held)]
+        keys = [kv.key for kv in await self._read_candidates() if kv.value == id.encode()]
+        deletes = [*map(delete_op, keys)]
         if id.encode() != self._member:
-            leaving.append(delete_op(self._keys.members + id.encode()))
-        answer = await self._client.txn(self.fence_compares(fence), leaving)
-        if not answer.succeeded or id.encode() == self._member:
+            deletes.append(delete_op(self._keys.members + id.encode()))
+        response = await self._client.txn(self.fence_compares(fence), deletes)
+        if not response.succeeded or id.encode() == self._member:
             self._step_down()
             raise Unavailable("this manager is not the leader any more: the new leader removes it")
 
@@ -157,10 +157,10 @@ class Election:
         await self._client.txn([compare_created(leader.key, leader.since)], [delete_op(leader.key)])
 
     async def _run_standby(self) -> None:
-        heir = Standby(self, asyncio.get_running_loop().time, probe_address)
+        standby = Standby(self, asyncio.get_running_loop().time, probe_address)
         while True:
             with suppress(Unavailable, NoSpace):
-                await heir.check_leader()
+                await standby.check_leader()
             await asyncio.sleep(LEADER_PROBE_INTERVAL)
 
     @property
@@ -168,33 +168,33 @@ class Election:
         return self._keys.election + b"%016x" % self._lease
 
     async def _renew_lease(self) -> None:
-        asked = asyncio.get_running_loop().time()
+        sent_at = asyncio.get_running_loop().time()
         lease = await self._client.keep_alive(self._lease) if self._lease else None
         if lease is None or not lease.ttl:
             self._step_down()
             lease = await self._client.grant(self._ttl)
             self._lease = lease.id
             await self._campaign()
-        self._lease_deadline = asked + lease.ttl
+        self._lease_deadline = sent_at + lease.ttl
         if self._timer is not None:
             self._timer.cancel()
         self._timer = asyncio.get_running_loop().call_at(self._lease_deadline, self._step_down)
 
     async def _campaign(self) -> None:
         """Become a candidate, unless this manager was removed. Also delete its candidate keys from earlier leases."""
-        entry = self._keys.members + self._member
-        former = [kv.key for kv in await self._read_candidates() if kv.value == self._member and kv.key != self._key]
-        mine = [*map(delete_op, former), put_op(self._key, self._member, self._lease)]
+        member_key = self._keys.members + self._member
+        stale = [kv.key for kv in await self._read_candidates() if kv.value == self._member and kv.key != self._key]
+        ops = [*map(delete_op, stale), put_op(self._key, self._member, self._lease)]
         if self._registered:
-            await self._client.txn([compare_exists(entry), compare_created(self._key, 0)], mine)
+            await self._client.txn([compare_exists(member_key), compare_created(self._key, 0)], ops)
         else:
-            await self._client.txn([compare_created(self._key, 0)], [*mine, put_op(entry, self._address)])
+            await self._client.txn([compare_created(self._key, 0)], [*ops, put_op(member_key, self._address)])
             self._registered = True
 
     async def _read_members(self, candidates: list[KeyValue]) -> list[Member]:
-        found = await self._client.range(self._keys.members, prefix_end(self._keys.members))
+        response = await self._client.range(self._keys.members, prefix_end(self._keys.members))
         alive = {kv.value for kv in candidates}
-        ids = [(kv.key.removeprefix(self._keys.members), kv.value) for kv in found.kvs]
+        ids = [(kv.key.removeprefix(self._keys.members), kv.value) for kv in response.kvs]
         return [
             Member(id.decode(), address.decode(), voter=True, leader=id == self._leader, reachable=id in alive)
             for id, address in ids
@@ -202,8 +202,8 @@ class Election:
 
     async def _read_candidates(self) -> list[KeyValue]:
         """Return the candidate keys, oldest first."""
-        found = await self._client.range(self._keys.election, prefix_end(self._keys.election))
-        return sorted(found.kvs, key=lambda kv: kv.create_revision)
+        response = await self._client.range(self._keys.election, prefix_end(self._keys.election))
+        return sorted(response.kvs, key=lambda kv: kv.create_revision)
 
     async def _watch_candidates(self) -> None:
         while True:

@@ -57,9 +57,9 @@ class KeyLayout:
         self.election = base + b":election/"
         self.members = base + b":members/"
 
-    def epoch(self, under: bytes, epoch: int) -> bytes:
+    def epoch(self, prefix: bytes, epoch: int) -> bytes:
         """Return the key prefix of `epoch` under `entries` or `parts`."""
-        return under + b"%016x/" % epoch
+        return prefix + b"%016x/" % epoch
 
     def entry(self, epoch: int, name: bytes) -> bytes:
         return self.epoch(self.entries, epoch) + name
@@ -72,11 +72,11 @@ class KeyLayout:
 
 
 def split_into_parts(data: bytes, size: int) -> list[bytes]:
-    return [data[at : at + size] for at in range(0, len(data), size)]
+    return [data[offset : offset + size] for offset in range(0, len(data), size)]
 
 
-def part_key(under: bytes, number: int) -> bytes:
-    return under + b"%08d" % number
+def part_key(prefix: bytes, number: int) -> bytes:
+    return prefix + b"%08d" % number
 
 
 def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:

@@ -47,39 +47,41 @@ class LogLoader:
         self._client = client
         self._keys = keys
 
-    async def load(self, known: int = -1) -> LoadedLog:
-        """Read the whole log. Skip the snapshot if it ends at or before revision `known`."""
+    async def load(self, applied: int = -1) -> LoadedLog:
+        """Read the whole log. Skip the snapshot if it ends at or before revision `applied`."""
         while True:
             try:
-                return await self._load(known)
+                return await self._load(applied)
             except RevisionCompacted:
                 continue
 
-    async def _load(self, known: int) -> LoadedLog:
-        found = await self._client.range(self._keys.pointer)
-        if not found.kvs:
+    async def _load(self, applied: int) -> LoadedLog:
+        response = await self._client.range(self._keys.pointer)
+        if not response.kvs:
             await self._initialize_log()
-            found = await self._client.range(self._keys.pointer)
-        at, pointer = found.header.revision, decode_pointer(found.first.value)
+            response = await self._client.range(self._keys.pointer)
+        revision, pointer = response.header.revision, decode_pointer(response.first.value)
         if pointer.arriving:
             raise Unavailable("the cluster's state is still being moved to etcd: wait until the managers have finished")
-        state = await self._read_snapshot(pointer, at) if pointer.id and pointer.revision > known else None
-        kvs = await self._client.read_prefix(self._keys.entries, at)
-        frames = [await self.read_frame(kv, at) for kv in kvs if kv.mod_revision > pointer.revision]
-        whole = [frame for frame in frames if frame is not None]
-        if len(whole) < len(frames):
+        state = await self._read_snapshot(pointer, revision) if pointer.id and pointer.revision > applied else None
+        kvs = await self._client.read_prefix(self._keys.entries, revision)
+        frames = [await self.read_frame(kv, revision) for kv in kvs if kv.mod_revision > pointer.revision]
+        complete = [frame for frame in frames if frame is not None]
+        if len(complete) < len(frames):
             raise ShoalError(
                 f"the log in etcd below {self._keys.log.decode()} is damaged: parts of an entry are missing"
             )
-        return LoadedLog(at, found.first.mod_revision, pointer, state, sorted(whole, key=lambda f: f.revision))
+        return LoadedLog(
+            revision, response.first.mod_revision, pointer, state, sorted(complete, key=lambda f: f.revision)
+        )
 
-    async def read_frame(self, kv: KeyValue, at: int = 0) -> CommittedFrame | None:
-        """Decode an entry key, reading its parts at revision `at`. Return None if the parts were deleted."""
+    async def read_frame(self, kv: KeyValue, revision: int = 0) -> CommittedFrame | None:
+        """Decode an entry key, reading its parts as of the given revision. Return None if the parts were deleted."""
         frame = _decode_frame(kv.value)
         epoch, name = kv.key[len(self._keys.entries) :].split(b"/", 1)
         if not frame.parts:
             return CommittedFrame(name, kv.mod_revision, frame.entries)
-        parts = await self._client.read_prefix(self._keys.parts_of(int(epoch, 16), name), at)
+        parts = await self._client.read_prefix(self._keys.parts_of(int(epoch, 16), name), revision)
         if len(parts) != frame.parts:
             return None
         return CommittedFrame(name, kv.mod_revision, [b"".join(part.value for part in parts)])
@@ -89,8 +91,8 @@ class LogLoader:
         empty = put_op(self._keys.pointer, msgspec.json.encode(SnapshotPointer()))
         await self._client.txn([compare_created(self._keys.pointer, 0)], [empty])
 
-    async def _read_snapshot(self, pointer: SnapshotPointer, at: int) -> bytes:
-        parts = await self._client.read_prefix(prefix_range(self._keys.snapshot(pointer.id))[0], at)
+    async def _read_snapshot(self, pointer: SnapshotPointer, revision: int) -> bytes:
+        parts = await self._client.read_prefix(prefix_range(self._keys.snapshot(pointer.id))[0], revision)
         state = b"".join(part.value for part in parts)
         if hashlib.sha256(state).hexdigest() != pointer.digest:
             raise ShoalError(

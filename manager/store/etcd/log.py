@@ -79,19 +79,18 @@ class EtcdLog:
         async with EtcdClient(self._urls, self._context, options.patience * 0.8) as client:
             election = Election(client, keys, self._member, self._address, options.ttl)
             proposer = Proposer(client, keys, election, options.patience)
-            follower = LogApplier(client, keys, machine, proposer.on_frame_applied)
-            barriers = ReadBarriers(client, keys, follower, options.patience)
+            applier = LogApplier(client, keys, machine, proposer.on_frame_applied)
+            barriers = ReadBarriers(client, keys, applier, options.patience)
             compactor = Compactor(client, keys, election, machine, options.snapshot_every, options.snapshot_size)
-            await follower.load()
+            await applier.load()
             try:
                 async with asyncio.TaskGroup() as group:
-                    work = [follower.run(), proposer.run(follower), barriers.run(), barriers.probe_watch()]
-                    tasks = [group.create_task(each) for each in work]
+                    coros = [applier.run(), proposer.run(applier), barriers.run(), barriers.probe_watch()]
+                    tasks = [group.create_task(coro) for coro in coros]
                     try:
                         await election.refresh(barriers.barrier)  # a sole manager is elected immediately
                         tasks += [
-                            group.create_task(each)
-                            for each in (election.run(barriers.barrier), compactor.run(follower))
+                            group.create_task(coro) for coro in (election.run(barriers.barrier), compactor.run(applier))
                         ]
                         self._components = _Components(election, proposer, barriers, compactor)
                         yield
@@ -105,11 +104,11 @@ class EtcdLog:
                 raise next(leaf_exceptions(failures)) from None
 
     async def propose(self, data: bytes, *, leading: bool = False) -> int:
-        parts = self._require_components()
-        fence = parts.election.fencing_token() if leading else 0
+        components = self._require_components()
+        fence = components.election.fencing_token() if leading else 0
         if leading and not fence:
             raise not_leader_error()
-        return await parts.proposer.propose(data, fence)
+        return await components.proposer.propose(data, fence)
 
     async def barrier(self) -> None:
         await self._require_components().barriers.barrier()

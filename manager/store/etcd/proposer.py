@@ -36,7 +36,7 @@ class Proposal(msgspec.Struct, gc=False):
 
 
 class Proposer:
-    """Writes proposals to etcd. Each proposal times out after `patience` seconds."""
+    """Writes proposals to etcd. Each proposal fails after `timeout` seconds."""
 
     def __init__(self, client: EtcdClient, keys: KeyLayout, election: Election, patience: float) -> None:
         self._client = client
@@ -106,16 +106,16 @@ class Proposer:
             batch.append(self._queue.popleft())
         return batch
 
-    async def _send(self, batch: list[Proposal], follower: LogApplier, slots: asyncio.Semaphore) -> None:
+    async def _send(self, batch: list[Proposal], applier: LogApplier, slots: asyncio.Semaphore) -> None:
         self._sequence += 1
         name = self._token + b".%x" % self._sequence
         self._sent[name] = batch
         try:
             try:
-                revision = await self._commit(name, batch, follower)
+                revision = await self._commit(name, batch, applier)
             finally:
                 slots.release()
-            await follower.wait_for_revision(revision)
+            await applier.wait_for_revision(revision)
             # A proposal is still pending here only if a snapshot replaced the frame before this replica read it.
             _fail(
                 batch,
@@ -126,9 +126,9 @@ class Proposer:
         finally:
             self._sent.pop(name, None)
 
-    async def _commit(self, name: bytes, batch: list[Proposal], follower: LogApplier) -> int:
+    async def _commit(self, name: bytes, batch: list[Proposal], applier: LogApplier) -> int:
         """Write the frame and return its revision. Raises Unavailable; unless the message rules it out, the frame may have committed."""
-        epoch, fence = follower.epoch, batch[0].fence
+        epoch, fence = applier.epoch, batch[0].fence
         while True:
             frame = await self._prepare_frame(epoch, name, [proposal.data for proposal in batch])
             key = self._keys.entry(epoch, name)
@@ -137,14 +137,14 @@ class Proposer:
                 compare_modified(self._keys.pointer, epoch),
                 *self._election.fence_compares(fence),
             ]
-            answer = await self._client.txn(
+            result = await self._client.txn(
                 compare, [put_op(key, frame), put_op(self._keys.head, b"")], [get_op(key), get_op(self._keys.pointer)]
             )
-            if answer.succeeded:
-                return answer.header.revision
-            there, pointer = (response.response_range.first for response in answer.responses)
-            if there.mod_revision:  # an earlier attempt succeeded
-                return there.mod_revision
+            if result.succeeded:
+                return result.header.revision
+            existing, pointer = (response.response_range.first for response in result.responses)
+            if existing.mod_revision:  # an earlier attempt succeeded
+                return existing.mod_revision
             epoch = _next_epoch(epoch, pointer, fence)
 
     async def _prepare_frame(self, epoch: int, name: bytes, entries: Sequence[bytes]) -> bytes:
@@ -152,14 +152,14 @@ class Proposer:
         if sum(map(len, entries)) <= MAX_FRAME_BYTES:
             return _encode(Frame(list(entries)))
         parts = split_into_parts(entries[0], MAX_FRAME_BYTES)
-        under = self._keys.parts_of(epoch, name)
+        prefix = self._keys.parts_of(epoch, name)
         for number, data in enumerate(parts):
-            await self._put_part(part_key(under, number), data)
+            await self._put_part(part_key(prefix, number), data)
         return _encode(Frame([], len(parts)))
 
     async def _put_part(self, key: bytes, data: bytes) -> TxnResponse:
-        whole: list[Op] = [put_op(key, data)]
-        return await self._client.txn([], whole)
+        ops: list[Op] = [put_op(key, data)]
+        return await self._client.txn([], ops)
 
 
 def _next_epoch(epoch: int, pointer: KeyValue, fence: int) -> int:

@@ -20,18 +20,18 @@ async def reserve_prefix(client: EtcdClient, prefix: str, token: str) -> None:
     """Reserve an unused prefix for the migration `token`. Raises Conflict if the prefix is in use."""
     keys = KeyLayout(prefix)
     pointer = put_op(keys.pointer, msgspec.json.encode(SnapshotPointer(origin=token, arriving=True)))
-    found = await client.range(keys.all, prefix_end(keys.all), limit=1)
-    answer = await client.txn([compare_created(keys.pointer, 0)], [pointer]) if not found.kvs else None
-    if answer is None or not (answer.succeeded or await _read_origin_token(client, keys) == token):
+    existing = await client.range(keys.all, prefix_end(keys.all), limit=1)
+    response = await client.txn([compare_created(keys.pointer, 0)], [pointer]) if not existing.kvs else None
+    if response is None or not (response.succeeded or await _read_origin_token(client, keys) == token):
         raise Conflict(f"the prefix {prefix} is used in etcd already: choose another one, or delete its keys")
 
 
 async def release_prefix(client: EtcdClient, prefix: str, token: str) -> None:
     """Release a reservation that was never filled."""
     keys = KeyLayout(prefix)
-    found = await client.range(keys.pointer)
-    if found.kvs and (pointer := decode_pointer(found.first.value)).arriving and pointer.origin == token:
-        await client.txn([compare_modified(keys.pointer, found.first.mod_revision)], [delete_op(keys.pointer)])
+    response = await client.range(keys.pointer)
+    if response.kvs and (pointer := decode_pointer(response.first.value)).arriving and pointer.origin == token:
+        await client.txn([compare_modified(keys.pointer, response.first.mod_revision)], [delete_op(keys.pointer)])
 
 
 async def seed_etcd_log(client: EtcdClient, prefix: str, token: str, index: int, state: bytes) -> None:
@@ -40,19 +40,21 @@ async def seed_etcd_log(client: EtcdClient, prefix: str, token: str, index: int,
     Raises Conflict if the prefix is not reserved for this migration.
     """
     keys = KeyLayout(prefix)
-    found = await client.range(keys.pointer)
-    pointer = decode_pointer(found.first.value) if found.kvs else SnapshotPointer()
+    response = await client.range(keys.pointer)
+    pointer = decode_pointer(response.first.value) if response.kvs else SnapshotPointer()
     if pointer.origin != token:
         raise Conflict(f"the prefix {prefix} in etcd is not the one that the cluster moved to: were its keys deleted?")
     if not pointer.arriving:
         return
     written = await write_snapshot(client, keys, state)
-    first = msgspec.json.encode(replace(written, index=index, origin=token))
-    kept = keys.snapshot(written.id)
-    others = [delete_op(keys.snapshots, kept), delete_op(prefix_end(kept), prefix_end(keys.snapshots))]
-    await client.txn([compare_modified(keys.pointer, found.first.mod_revision)], [put_op(keys.pointer, first), *others])
+    encoded = msgspec.json.encode(replace(written, index=index, origin=token))
+    snapshot_key = keys.snapshot(written.id)
+    deletes = [delete_op(keys.snapshots, snapshot_key), delete_op(prefix_end(snapshot_key), prefix_end(keys.snapshots))]
+    await client.txn(
+        [compare_modified(keys.pointer, response.first.mod_revision)], [put_op(keys.pointer, encoded), *deletes]
+    )
 
 
 async def _read_origin_token(client: EtcdClient, keys: KeyLayout) -> str:
-    found = await client.range(keys.pointer)
-    return decode_pointer(found.first.value).origin if found.kvs else ""
+    response = await client.range(keys.pointer)
+    return decode_pointer(response.first.value).origin if response.kvs else ""

@@ -41,7 +41,7 @@ class StandbyElection(Protocol):
 
 
 class Standby:
-    """Monitors the leader. `reach` probes a host:port, and returns True if it connects, False if it is refused and None otherwise."""
+    """Monitors the leader. `probe` takes a host:port, and returns True if it connects, False if it is refused and None otherwise."""
 
     def __init__(
         self, line: StandbyElection, clock: Callable[[], float], reach: Callable[[str], Awaitable[bool | None]]
@@ -57,10 +57,10 @@ class Standby:
         leader = self._election.incumbent()
         if leader is None or not leader.address:
             return
-        answer = await self._probe(leader.address)
-        if answer:
+        reachable = await self._probe(leader.address)
+        if reachable:
             self._reached_token, self._last_contact = leader.since, self._clock()
-        elif self._reached_token == leader.since and (answer is False or await self._is_down(leader)):
+        elif self._reached_token == leader.since and (reachable is False or await self._is_down(leader)):
             log.warning("the leading manager is gone, this one takes over", address=leader.address)
             await self._election.depose(leader)
 

@@ -52,15 +52,15 @@ class Compactor:
         # The configuration belongs to the commit index, so that index must have been applied.
         settled = applied == log.commit and not self._running and now >= self._not_before
         large = self._storage.log_bytes >= max(SNAPSHOT_LOG_BYTES, self._storage.snapshot_bytes)
-        wanted = 1 if large or self._storage.needs_rekey or self.force_snapshot else self.every
-        return settled and applied - log.snapshot.index >= wanted
+        threshold = 1 if large or self._storage.needs_rekey or self.force_snapshot else self.every
+        return settled and applied - log.snapshot.index >= threshold
 
     async def _save(self, snapshot: Snapshot, now: int, wake: asyncio.Event) -> None:
-        capture = self._machine.snapshot()
+        encode = self._machine.snapshot()
 
         def save() -> Snapshot:
-            whole = Snapshot(snapshot.index, snapshot.term, snapshot.config, capture())
-            self._storage.save_snapshot(whole)
+            full = Snapshot(snapshot.index, snapshot.term, snapshot.config, encode())
+            self._storage.save_snapshot(full)
             return snapshot
 
         try:
@@ -87,8 +87,8 @@ class Compactor:
     def _entries_to_retain(self, snapshot: Snapshot) -> int:
         """Return how many entries to retain. Within limits, a leader retains enough that no active follower needs another snapshot."""
         progress = self._core.state.progress.values()
-        held = [max(each.match, each.pending_snapshot) for each in progress if each.active]
-        missing = min(snapshot.index - min(held, default=snapshot.index), MAX_LAG_FACTOR * self.every)
+        matches = [max(peer.match, peer.pending_snapshot) for peer in progress if peer.active]
+        missing = min(snapshot.index - min(matches, default=snapshot.index), MAX_LAG_FACTOR * self.every)
         return max(
             self._count_fitting_entries(snapshot.index, self._min_retained, SNAPSHOT_LOG_BYTES),
             self._count_fitting_entries(snapshot.index, missing, MAX_LAG_FACTOR * SNAPSHOT_LOG_BYTES),

@@ -30,11 +30,11 @@ class FileCipher(Protocol):
     header: bytes
     key_id: bytes
 
-    def encrypt(self, place: int, data: bytes) -> bytes:
-        """Encrypt `data`, binding it to the position `place`."""
+    def encrypt(self, position: int, data: bytes) -> bytes:
+        """Encrypt `data`, binding it to its position in the file."""
 
-    def decrypt(self, place: int, data: bytes | memoryview) -> bytes | memoryview:
-        """Decrypt the record at position `place`. Raises DecryptionError."""
+    def decrypt(self, position: int, data: bytes | memoryview) -> bytes | memoryview:
+        """Decrypt the record at the given position. Raises DecryptionError."""
 
 
 class DecryptionError(Exception):
@@ -47,10 +47,10 @@ class NullCipher:
     header = b""
     key_id = b""
 
-    def encrypt(self, place: int, data: bytes) -> bytes:
+    def encrypt(self, position: int, data: bytes) -> bytes:
         return data
 
-    def decrypt(self, place: int, data: bytes | memoryview) -> bytes | memoryview:
+    def decrypt(self, position: int, data: bytes | memoryview) -> bytes | memoryview:
         return data
 
 
@@ -66,15 +66,15 @@ class AesFileCipher:
         self.header = start + zlib.crc32(start).to_bytes(4, "little")
         self._cipher = AESGCM(HKDF(SHA256(), 32, salt, b"shoal raft file").derive(key))
 
-    def encrypt(self, place: int, data: bytes) -> bytes:
+    def encrypt(self, position: int, data: bytes) -> bytes:
         nonce = os.urandom(_NONCE_SIZE)
-        return nonce + self._cipher.encrypt(nonce, data, place.to_bytes(8, "little"))
+        return nonce + self._cipher.encrypt(nonce, data, position.to_bytes(8, "little"))
 
-    def decrypt(self, place: int, data: bytes | memoryview) -> bytes:
+    def decrypt(self, position: int, data: bytes | memoryview) -> bytes:
         from cryptography.exceptions import InvalidTag
 
         try:
-            return self._cipher.decrypt(data[:_NONCE_SIZE], data[_NONCE_SIZE:], place.to_bytes(8, "little"))
+            return self._cipher.decrypt(data[:_NONCE_SIZE], data[_NONCE_SIZE:], position.to_bytes(8, "little"))
         except (InvalidTag, ValueError):
             raise DecryptionError from None
 
@@ -87,7 +87,6 @@ class Keyring:
         self.current_key_id = key_id(keys[0]) if keys else b""
 
     def new_cipher(self) -> FileCipher:
-        """Return a cipher for a new file."""
         return AesFileCipher(self._keys[self.current_key_id], os.urandom(16)) if self.current_key_id else NullCipher()
 
     def cipher_from_header(self, start: bytes | memoryview, path: Path) -> FileCipher | None:
@@ -103,13 +102,13 @@ class Keyring:
             != start[CIPHER_HEADER_SIZE - 4 : CIPHER_HEADER_SIZE]
         ):
             return None if start else NullCipher()
-        _, wanted, salt, _ = _HEADER.unpack_from(start)
-        if wanted not in self._keys:
+        _, file_key_id, salt, _ = _HEADER.unpack_from(start)
+        if file_key_id not in self._keys:
             raise ShoalError(
                 f"{path} is sealed with a key that this manager does not have: restore the key, or remove this "
                 "manager and join it again"
             )
-        return AesFileCipher(self._keys[wanted], salt)
+        return AesFileCipher(self._keys[file_key_id], salt)
 
 
 def key_id(key: bytes) -> bytes:

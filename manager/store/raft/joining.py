@@ -43,11 +43,11 @@ def join_route(raft: RaftLog, identify: Callable[[web.Request], str | None]) -> 
     """Return the join route. `identify` returns the calling manager's ID from its certificate."""
 
     async def join(request: web.Request) -> web.Response:
-        id, wish = identify(request), await http.read_json(request, RaftJoinRequest)
+        id, body = identify(request), await http.read_json(request, RaftJoinRequest)
         if id is None:
             raise Forbidden("a manager's certificate is needed to join the managers")
         if raft.is_leader():
-            await raft.add(id, wish.address, wish.incarnation)
+            await raft.add(id, body.address, body.incarnation)
             return http.json_response(RaftJoinResponse())
         leader = next((member.address for member in raft.members() if member.leader), "")
         return http.json_response(RaftJoinResponse(leader, "this manager does not lead: ask the leader"), MISDIRECTED)
@@ -73,32 +73,32 @@ async def become_member(
 
 
 async def _try_managers(
-    client: ManagerClient, wish: RaftJoinRequest, managers: list[str], joining: asyncio.Future[None]
+    client: ManagerClient, body: RaftJoinRequest, managers: list[str], joining: asyncio.Future[None]
 ) -> None:
     """Try each manager in turn, following redirects first. Return once joined, or after the retry delay."""
-    asked = set()
+    tried = set()
     while managers and not joining.done():
         manager = managers.pop(0)
-        if manager in asked or manager == wish.address:
+        if manager in tried or manager == body.address:
             continue
-        asked.add(manager)
-        asking = asyncio.ensure_future(_request_join(client, wish, manager))
-        await asyncio.wait((asking, joining), return_when=asyncio.FIRST_COMPLETED)
-        asking.cancel()
-        await asyncio.wait((asking,))
-        if not asking.cancelled() and (leader := asking.result()):
+        tried.add(manager)
+        attempt = asyncio.ensure_future(_request_join(client, body, manager))
+        await asyncio.wait((attempt, joining), return_when=asyncio.FIRST_COMPLETED)
+        attempt.cancel()
+        await asyncio.wait((attempt,))
+        if not attempt.cancelled() and (leader := attempt.result()):
             managers.insert(0, leader)
     await asyncio.wait((joining,), timeout=RETRY_DELAY)
 
 
-async def _request_join(client: ManagerClient, wish: RaftJoinRequest, manager: str) -> str:
+async def _request_join(client: ManagerClient, body: RaftJoinRequest, manager: str) -> str:
     """Send one join request. Return the leader's address if redirected, and "" otherwise."""
     try:
-        async with client.request("POST", manager, RAFT_JOIN_PATH, JOIN_TIMEOUTS, **body_arguments(wish)) as response:
-            answer = msgspec.json.decode(await response.read(), type=RaftJoinResponse)
+        async with client.request("POST", manager, RAFT_JOIN_PATH, JOIN_TIMEOUTS, **body_arguments(body)) as response:
+            result = msgspec.json.decode(await response.read(), type=RaftJoinResponse)
     except (aiohttp.ClientError, OSError, msgspec.MsgspecError) as error:
         log.info("a manager cannot be asked to join", manager=manager, reason=describe_request_error(error))
         return ""
     if response.status not in (200, MISDIRECTED):
-        log.warning("not a member of the managers yet", manager=manager, reason=answer.message)
-    return answer.leader
+        log.warning("not a member of the managers yet", manager=manager, reason=result.message)
+    return result.leader

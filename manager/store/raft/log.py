@@ -19,8 +19,7 @@ from manager.store.raft.transport import NullTransport, Transport
 
 
 class RaftLog:
-    """Runs the Raft member with node ID `member`, which stores its data in `folder` and listens at `address`.
-
+    """Runs the Raft member with node ID `member`, which stores its data in one directory and listens at `address`.
     An empty directory bootstraps a single-member group or, with `joins`, waits to be added to a group. `force_new` makes this
     manager the only member; the others must be permanently lost. The first of `keys` (32 bytes each) encrypts new files. The rest
     decrypt older files until a snapshot replaces them.
@@ -152,19 +151,19 @@ class RaftLog:
     # -- internals
 
     async def _load(self, storage: Storage, machine: Machine) -> Core:
-        durable = await asyncio.to_thread(self._read_storage, storage)
-        if durable.snapshot.index:
-            machine.restore(durable.snapshot.index, durable.snapshot.data)
-        return Core(self._member, durable, Random(), self._options.core)
+        persisted = await asyncio.to_thread(self._read_storage, storage)
+        if persisted.snapshot.index:
+            machine.restore(persisted.snapshot.index, persisted.snapshot.data)
+        return Core(self._member, persisted, Random(), self._options.core)
 
     def _read_storage(self, storage: Storage) -> PersistedState:
         self._incarnation = storage.open()
-        alone = Config(frozenset([self._member]), incarnations={self._member: self._incarnation})
-        durable = storage.load(Config() if self._joins else alone)
+        bootstrap = Config(frozenset([self._member]), incarnations={self._member: self._incarnation})
+        persisted = storage.load(Config() if self._joins else bootstrap)
         if self._force_new:
-            durable = storage.force_new_cluster(durable, self._member, self._address)
+            persisted = storage.force_new_cluster(persisted, self._member, self._address)
             self._incarnation = storage.incarnation
-        return durable
+        return persisted
 
     async def _elect_if_sole_voter(self, core: Core, node: RaftNode) -> None:
         """Elect a sole voter immediately, so that the log opens with every acknowledged entry applied."""

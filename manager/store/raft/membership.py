@@ -54,10 +54,9 @@ class ContactTracker:
 
 
 class RaftMembership:
-    """Carries out membership requests, which fail after `patience` ticks without progress.
-
-    `busy` reports whether a member is receiving a snapshot. `turned` fires after each iteration of the driver, `wake` triggers an
-    iteration, and `barrier` is the log's read barrier.
+    """Carries out membership requests, which fail after `stall_timeout` ticks without progress.
+    `iteration_done` fires after each iteration of the driver, `wake` triggers an iteration, and `barrier` is the log's read
+    barrier.
     """
 
     def __init__(
@@ -100,12 +99,12 @@ class RaftMembership:
 
     async def add(self, id: str, address: str, incarnation: str) -> None:
         """See RaftLog.add."""
-        catching_up = LearnerCatchUp(self._core, id, self._contacts)
+        catch_up = LearnerCatchUp(self._core, id, self._contacts)
 
         def step(config: Config) -> Config | None:
             if id in config.members and incarnation and config.incarnations.get(id, "") != incarnation:
                 return self._remove_if_safe(config, id)
-            return _next_promotion_step(config, id, address, incarnation, catching_up)
+            return _next_promotion_step(config, id, address, incarnation, catch_up)
 
         await self._converge(
             step, id, f"the manager {id} at {address} does not receive the log: check the connection between both"
@@ -143,24 +142,24 @@ class RaftMembership:
     def register_self(self, address: str, incarnation: str) -> None:
         """Record the leader's own address and incarnation in the configuration, if they are missing or outdated."""
         config, id = self._core.state.config, self._core.state.id
-        known = config.addresses.get(id, ""), config.incarnations.get(id, "")
-        wanted = address or known[0], incarnation or known[1]
-        if known != wanted and id in config.voters:
-            self._core.change_config(_with_address(config, id, *wanted))
+        current = config.addresses.get(id, ""), config.incarnations.get(id, "")
+        desired = address or current[0], incarnation or current[1]
+        if current != desired and id in config.voters:
+            self._core.change_config(_with_address(config, id, *desired))
 
-    async def _converge(self, step: ConfigStep, id: str, stalled: str, term: int = 0) -> None:
+    async def _converge(self, step: ConfigStep, id: str, stall_message: str, term: int = 0) -> None:
         term = self._require_leader(term)
         progress, since = self._progress(id), self._contacts.now
         before = self._core.state.config
-        while (wanted := step(self._core.state.config)) is not None:
-            if wanted != self._core.state.config and self._core.change_config(wanted):
+        while (desired := step(self._core.state.config)) is not None:
+            if desired != self._core.state.config and self._core.change_config(desired):
                 self._wake()
             await self._iteration_done.wait()
             self._require_leader(term)
             if self._progress(id) != progress or self._is_receiving_snapshot(id):
                 progress, since = self._progress(id), self._contacts.now
             elif self._contacts.now - since > self._stall_timeout:
-                raise Unavailable(stalled, ("node", id))
+                raise Unavailable(stall_message, ("node", id))
         if self._core.state.config is not before:
             # Members use the configuration that they know is committed, so a quorum must learn of it before this leader can fail safely.
             await self._barrier()
@@ -181,19 +180,19 @@ class RaftMembership:
 
     def _can_remove(self, config: Config, id: str) -> bool:
         """Return whether a quorum remains without `id`, or False if a new leader cannot know yet. Raises Conflict if it would be lost."""
-        left = config.voters - {id}
+        remaining = config.voters - {id}
         if id not in config.voters:
             return True
-        if not left:
+        if not remaining:
             raise Conflict(f"{id} is the last manager: remove the cluster by `swarm leave --force`", ("node", id))
-        alive = [voter for voter in left if self._contacts.is_reachable(voter)]
-        if len(alive) <= len(left) // 2 and self._contacts.is_warmed_up():
+        alive = [voter for voter in remaining if self._contacts.is_reachable(voter)]
+        if len(alive) <= len(remaining) // 2 and self._contacts.is_warmed_up():
             raise Conflict(
-                f"removing the manager {id} would lose the quorum: of the {len(left)} managers left only {len(alive)} "
+                f"removing the manager {id} would lose the quorum: of the {len(remaining)} managers left only {len(alive)} "
                 "answer, bring others back or add new ones first",
                 ("node", id),
             )
-        return len(alive) > len(left) // 2
+        return len(alive) > len(remaining) // 2
 
 
 class LearnerCatchUp:
@@ -223,9 +222,9 @@ class LearnerCatchUp:
 
 
 def without_member(config: Config, id: str) -> Config:
-    others = {key: value for key, value in config.addresses.items() if key != id}
+    addresses = {key: value for key, value in config.addresses.items() if key != id}
     incarnations = {key: value for key, value in config.incarnations.items() if key != id}
-    return Config(config.voters - {id}, config.learners - {id}, others, incarnations)
+    return Config(config.voters - {id}, config.learners - {id}, addresses, incarnations)
 
 
 def _with_address(config: Config, id: str, address: str, incarnation: str) -> Config:
@@ -234,7 +233,7 @@ def _with_address(config: Config, id: str, address: str, incarnation: str) -> Co
 
 
 def _next_promotion_step(
-    config: Config, id: str, address: str, incarnation: str, catching_up: LearnerCatchUp
+    config: Config, id: str, address: str, incarnation: str, catch_up: LearnerCatchUp
 ) -> Config | None:
     if id not in config.members:
         return replace(_with_address(config, id, address, incarnation), learners=config.learners | {id})
@@ -242,6 +241,6 @@ def _next_promotion_step(
         return _with_address(config, id, address, incarnation)
     if id in config.voters:
         return None
-    if not catching_up.is_caught_up():
+    if not catch_up.is_caught_up():
         return config
     return replace(config, voters=config.voters | {id}, learners=config.learners - {id})

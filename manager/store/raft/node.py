@@ -46,7 +46,7 @@ class RaftOptions(msgspec.Struct, frozen=True):
 
 
 class RaftNode:
-    """Runs one Raft member until `stop` is called. `own` is its address and incarnation."""
+    """Runs one Raft member until `stop` is called. `endpoint` is its address and incarnation."""
 
     def __init__(
         self,
@@ -213,7 +213,7 @@ class RaftNode:
         state = self._core.state
         self._proposals.fence(state.term if state.role is Role.LEADER else 0)
         if (queued := self._proposals.queued()) and all(
-            self._core.propose(some) >= 0 for some in split_into_batches(queued)
+            self._core.propose(batch) >= 0 for batch in split_into_batches(queued)
         ):
             self._proposals.mark_submitted()
         if state.leader and (ticket := self._barriers.issue_ticket()):
@@ -265,8 +265,8 @@ class RaftNode:
         state = self._core.state
         if state.leader != self._leader:
             if self._leader:
-                lost = Unavailable("the leading manager changed; the change may still commit")
-                self._proposals.fail(lost, offered=True)
+                error = Unavailable("the leading manager changed; the change may still commit")
+                self._proposals.fail(error, offered=True)
                 self._barriers.retry()
             self._leader = state.leader
         # Report leadership only once all earlier commits are applied, so that control loops never start on a stale view.

@@ -19,15 +19,15 @@ class Pulse:
         await future
 
     def notify_all(self) -> None:
-        waiting, self._waiters = self._waiters, []
-        for future in waiting:
+        waiters, self._waiters = self._waiters, []
+        for future in waiters:
             if not future.done():
                 future.set_result(None)
 
     def close(self, error: Exception) -> None:
         """Fail all current and future waiters with `error`."""
         self._close_error = error
-        waiting, self._waiters = self._waiters, []
-        for future in waiting:
+        waiters, self._waiters = self._waiters, []
+        for future in waiters:
             if not future.done():
                 future.set_exception(error)

@@ -19,7 +19,7 @@ INITIAL_TERM = 1
 
 
 def seed_raft_log(
-    folder: Path,
+    directory: Path,
     member: str,
     members: Mapping[str, str],
     token: str,
@@ -27,46 +27,46 @@ def seed_raft_log(
     state: bytes,
     keys: Sequence[bytes] = (),
 ) -> None:
-    """Create the log of `member` in `folder`, replacing any older log. Idempotent.
+    """Create the log of `member` in `directory`, replacing any older log. Idempotent.
 
     `members` maps the initial voters to their addresses.
     """
     incarnations = {id: _derive_incarnation(token, id) for id in members}
-    if _read_incarnation(folder) == incarnations[member]:
+    if _read_incarnation(directory) == incarnations[member]:
         return
-    fresh = folder.with_name(f"{folder.name}.{token}")
-    shutil.rmtree(fresh, ignore_errors=True)
-    fresh.mkdir(parents=True)
-    write_file(fresh / "birth", incarnations[member].encode())
+    staging = directory.with_name(f"{directory.name}.{token}")
+    shutil.rmtree(staging, ignore_errors=True)
+    staging.mkdir(parents=True)
+    write_file(staging / "birth", incarnations[member].encode())
     config = Config(frozenset(members), addresses=dict(members), incarnations=incarnations)
-    _write_initial_snapshot(fresh, keys, Snapshot(index, INITIAL_TERM, config, state))
-    shutil.rmtree(folder, ignore_errors=True)
-    fresh.rename(folder)
-    sync_directory(folder.parent)
+    _write_initial_snapshot(staging, keys, Snapshot(index, INITIAL_TERM, config, state))
+    shutil.rmtree(directory, ignore_errors=True)
+    staging.rename(directory)
+    sync_directory(directory.parent)
 
 
-def staged_log_path(folder: Path, key: bytes) -> Path:
+def staged_log_path(directory: Path, key: bytes) -> Path:
     """Return the staging directory for a log encrypted with `key`. See `activate_staged_log`."""
-    return folder.with_name(f"{folder.name}.{hashlib.sha256(key).hexdigest()[:16]}")
+    return directory.with_name(f"{directory.name}.{hashlib.sha256(key).hexdigest()[:16]}")
 
 
-def activate_staged_log(folder: Path, keys: Sequence[bytes]) -> None:
-    """Replace the log in `folder` with the one staged for these keys, if there is one."""
-    waiting = staged_log_path(folder, keys[0]) if keys else None
-    if waiting is not None and waiting.exists():
-        shutil.rmtree(folder, ignore_errors=True)
-        waiting.rename(folder)
-        sync_directory(folder.parent)
+def activate_staged_log(directory: Path, keys: Sequence[bytes]) -> None:
+    """Replace the log in `directory` with the one staged for these keys, if there is one."""
+    staged = staged_log_path(directory, keys[0]) if keys else None
+    if staged is not None and staged.exists():
+        shutil.rmtree(directory, ignore_errors=True)
+        staged.rename(directory)
+        sync_directory(directory.parent)
 
 
-def remove_staged_logs(folder: Path) -> None:
+def remove_staged_logs(directory: Path) -> None:
     """Delete staged logs that were never activated."""
-    for path in folder.parent.glob(f"{folder.name}.*"):
+    for path in directory.parent.glob(f"{directory.name}.*"):
         shutil.rmtree(path, ignore_errors=True)
 
 
-def _write_initial_snapshot(folder: Path, keys: Sequence[bytes], snapshot: Snapshot) -> None:
-    storage = Storage(folder, keys)
+def _write_initial_snapshot(directory: Path, keys: Sequence[bytes], snapshot: Snapshot) -> None:
+    storage = Storage(directory, keys)
     try:
         storage.open()
         storage.load(Config())
@@ -80,6 +80,6 @@ def _derive_incarnation(token: str, member: str) -> str:
     return hashlib.sha256(f"{token} {member}".encode()).hexdigest()[:16]
 
 
-def _read_incarnation(folder: Path) -> str:
-    path = folder / "birth"
+def _read_incarnation(directory: Path) -> str:
+    path = directory / "birth"
     return path.read_text() if path.exists() else ""

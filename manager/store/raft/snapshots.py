@@ -45,26 +45,26 @@ class SnapshotFiles:
     def prepare_directory(self) -> None:
         """Create the directory and remove partial files left by a crash."""
         self._folder.mkdir(parents=True, exist_ok=True)
-        for aside in self._folder.glob("*.tmp"):
-            aside.unlink()
+        for temp in self._folder.glob("*.tmp"):
+            temp.unlink()
         self._update_total_bytes()
 
     def load(self) -> Snapshot | None:
         """Return the newest snapshot, or None if there is none. Raises ShoalError if it is corrupt."""
         if not any(self._folder.glob("*.snap")):
             return None
-        snapshot, pieces = self.open()
-        return msgspec.structs.replace(snapshot, data=b"".join(pieces))
+        snapshot, chunks = self.open()
+        return msgspec.structs.replace(snapshot, data=b"".join(chunks))
 
     def open(self) -> tuple[Snapshot, Iterator[bytes]]:
         """Return the newest snapshot's metadata and an iterator over its data. Both steps raise ShoalError if the file is corrupt."""
         while True:
             path = max(self._folder.glob("*.snap"))
             try:
-                pieces = self._read_chunks(path.open("rb"), path)
+                chunks = self._read_chunks(path.open("rb"), path)
             except FileNotFoundError:
                 continue  # just replaced by a newer snapshot
-            return _decode(next(pieces)), pieces
+            return _decode(next(chunks)), chunks
 
     def _read_chunks(self, file: BinaryIO, path: Path) -> Iterator[bytes]:
         """Yield the encoded metadata, then the data in chunks."""
@@ -75,31 +75,31 @@ class SnapshotFiles:
                 yield from _read_legacy_format(file.read(), crc, path)
                 return
             # A plaintext file has no cipher header, so its header CRC is 0.
-            seal = self._keyring.cipher_from_header(file.read(CIPHER_HEADER_SIZE) if crc else b"", path)
-            if magic != _MAGIC or seal is None or crc != zlib.crc32(seal.header):
+            cipher = self._keyring.cipher_from_header(file.read(CIPHER_HEADER_SIZE) if crc else b"", path)
+            if magic != _MAGIC or cipher is None or crc != zlib.crc32(cipher.header):
                 raise _corruption_error(path)
-            self._key_id = seal.key_id
-            yield from _read_frames(file, seal, path)
+            self._key_id = cipher.key_id
+            yield from _read_frames(file, cipher, path)
 
     def save(self, snapshot: Snapshot) -> None:
         """Write `snapshot` durably. Raises NoSpace."""
         path = self._folder / f"{snapshot.index:016x}.snap"
-        aside = path.with_suffix(".tmp")
-        seal = self._keyring.new_cipher()
+        temp = path.with_suffix(".tmp")
+        cipher = self._keyring.new_cipher()
         try:
-            with translate_disk_full(self._folder), open(aside, "wb", opener=_open_private) as file:
-                file.write(_FILE_HEADER.pack(_MAGIC, zlib.crc32(seal.header)) + seal.header)
-                for place, payload in enumerate(_payloads(snapshot)):
-                    _write_frame(file, seal.encrypt(place, payload))
+            with translate_disk_full(self._folder), open(temp, "wb", opener=_open_private) as file:
+                file.write(_FILE_HEADER.pack(_MAGIC, zlib.crc32(cipher.header)) + cipher.header)
+                for position, payload in enumerate(_payloads(snapshot)):
+                    _write_frame(file, cipher.encrypt(position, payload))
                 file.flush()
                 os.fsync(file.fileno())
         except NoSpace:
-            aside.unlink()
+            temp.unlink()
             raise
-        aside.rename(path)
+        temp.rename(path)
         sync_directory(self._folder)
-        self._rekeyed |= self._key_id != seal.key_id
-        self._key_id = seal.key_id
+        self._rekeyed |= self._key_id != cipher.key_id
+        self._key_id = cipher.key_id
         self._update_total_bytes()
 
     @property
@@ -110,8 +110,8 @@ class SnapshotFiles:
     def prune(self, index: int) -> None:
         """Delete snapshots older than `index`, except for `retain_count` of them. After a key change, none is retained."""
         older = sorted(path for path in self._folder.glob("*.snap") if int(path.stem, 16) < index)
-        kept = 0 if self._rekeyed else self.retain_count
-        for path in older[: max(len(older) - kept, 0)]:
+        retained = 0 if self._rekeyed else self.retain_count
+        for path in older[: max(len(older) - retained, 0)]:
             path.unlink()
         self._rekeyed = False
         self._update_total_bytes()
@@ -127,8 +127,8 @@ def _open_private(path: str, flags: int) -> int:
 def _payloads(snapshot: Snapshot) -> Iterator[bytes]:
     yield _encode(msgspec.structs.replace(snapshot, data=b""))
     data = memoryview(snapshot.data)
-    for at in range(0, len(data), CHUNK_SIZE):
-        yield bytes(data[at : at + CHUNK_SIZE])
+    for offset in range(0, len(data), CHUNK_SIZE):
+        yield bytes(data[offset : offset + CHUNK_SIZE])
     yield b""
 
 
@@ -137,19 +137,19 @@ def _write_frame(file: BinaryIO, payload: bytes) -> None:
     file.write(payload)
 
 
-def _read_frames(file: BinaryIO, seal: FileCipher, path: Path) -> Iterator[bytes]:
+def _read_frames(file: BinaryIO, cipher: FileCipher, path: Path) -> Iterator[bytes]:
     """Yield the payloads up to the terminating empty frame."""
-    place = 0
-    while payload := _read_frame(file, seal, place, path):
+    position = 0
+    while payload := _read_frame(file, cipher, position, path):
         yield payload
-        place += 1
+        position += 1
 
 
 def _crc(payload: bytes) -> int:
     return zlib.crc32(payload, zlib.crc32(len(payload).to_bytes(4, "little")))
 
 
-def _read_frame(file: BinaryIO, seal: FileCipher, place: int, path: Path) -> bytes:
+def _read_frame(file: BinaryIO, cipher: FileCipher, position: int, path: Path) -> bytes:
     head = file.read(_FRAME_HEADER.size)
     if len(head) < _FRAME_HEADER.size:
         raise _corruption_error(path)
@@ -158,7 +158,7 @@ def _read_frame(file: BinaryIO, seal: FileCipher, place: int, path: Path) -> byt
     if len(payload) != length or _crc(payload) != crc:
         raise _corruption_error(path)
     try:
-        return bytes(seal.decrypt(place, payload))
+        return bytes(cipher.decrypt(position, payload))
     except DecryptionError:
         raise _corruption_error(path) from None
 

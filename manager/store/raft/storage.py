@@ -67,19 +67,19 @@ class Storage:
         sync_directory(self._folder)
         return PersistedState(self._hard_state, snapshot, [entry for entry in entries if entry.index > snapshot.index])
 
-    def force_new_cluster(self, durable: PersistedState, member: str, address: str) -> PersistedState:
+    def force_new_cluster(self, persisted: PersistedState, member: str, address: str) -> PersistedState:
         """Make `member` the only member, under a new incarnation that its former peers do not know.
 
         The whole log is committed, because any entry in it may have been acknowledged.
         """
         self._create_incarnation()
-        last = durable.entries[-1].index if durable.entries else durable.snapshot.index
+        last = persisted.entries[-1].index if persisted.entries else persisted.snapshot.index
         config = Config(frozenset([member]), addresses={member: address}, incarnations={member: self.incarnation})
-        hard_state = HardState(durable.hard_state.term + 1, member, last + 1)
+        hard_state = HardState(persisted.hard_state.term + 1, member, last + 1)
         entry = Entry(last + 1, hard_state.term, encode_config(config), EntryKind.CONFIG)
         self._wal.append(Record(hard_state, [entry]))
         self._hard_state = hard_state
-        return PersistedState(hard_state, durable.snapshot, [*durable.entries, entry])
+        return PersistedState(hard_state, persisted.snapshot, [*persisted.entries, entry])
 
     def save(self, ready: Ready) -> None:
         """Write `ready` durably. Raises NoSpace with nothing written, except possibly the snapshot."""
@@ -150,7 +150,7 @@ class Storage:
         self._snapshots.prune(index)
 
 
-def _replay(entries: list[Entry], record: Record, folder: Path) -> None:
+def _replay(entries: list[Entry], record: Record, directory: Path) -> None:
     if record.reset >= 0:
         entries.clear()
     if record.cut >= 0 and entries:
@@ -160,18 +160,18 @@ def _replay(entries: list[Entry], record: Record, folder: Path) -> None:
     first = record.entries[0].index
     keep = first - entries[0].index if entries else 0
     if keep > len(entries):
-        raise ShoalError(f"entries before {first} are missing in {folder}: remove this manager and join it again")
+        raise ShoalError(f"entries before {first} are missing in {directory}: remove this manager and join it again")
     del entries[max(keep, 0) :]
     entries.extend(record.entries)
 
 
-def _is_log_superseded(snapshot: Snapshot, entries: list[Entry], folder: Path) -> bool:
+def _is_log_superseded(snapshot: Snapshot, entries: list[Entry], directory: Path) -> bool:
     """Return whether the log ends before `snapshot` or conflicts with it, as after a crash while installing a leader's snapshot."""
     if not entries:
         return False
-    before = snapshot.index - entries[0].index
-    if before < -1:
+    offset = snapshot.index - entries[0].index
+    if offset < -1:
         raise ShoalError(
-            f"entries after {snapshot.index} are missing in {folder}: remove this manager and join it again"
+            f"entries after {snapshot.index} are missing in {directory}: remove this manager and join it again"
         )
-    return before >= len(entries) or (before >= 0 and entries[before].term != snapshot.term)
+    return offset >= len(entries) or (offset >= 0 and entries[offset].term != snapshot.term)

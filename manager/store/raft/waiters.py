@@ -56,11 +56,11 @@ class PendingProposals:
 
     def fence(self, term: int) -> None:
         """Fail queued leader-only proposals of other terms. `term` is this member's term as leader, or 0 if it is not the leader."""
-        for number in [number for number, wanted in self._fenced.items() if wanted != term]:
-            del self._fenced[number]
-            self._queue.pop(number, None)
-            if (found := self._pending.pop(number, None)) is not None:
-                _fail(found[2], not_leader_error())
+        for seq in [seq for seq, required in self._fenced.items() if required != term]:
+            del self._fenced[seq]
+            self._queue.pop(seq, None)
+            if (proposal := self._pending.pop(seq, None)) is not None:
+                _fail(proposal[2], not_leader_error())
 
     @property
     def count(self) -> int:
@@ -76,11 +76,11 @@ class PendingProposals:
         self._fenced.clear()
 
     def resolve(self, entry: bytes, index: int, error: ShoalError | None) -> None:
-        token, number = _HEADER.unpack_from(entry)
-        if token != self._token or (found := self._pending.pop(number, None)) is None:
+        token, seq = _HEADER.unpack_from(entry)
+        if token != self._token or (proposal := self._pending.pop(seq, None)) is None:
             return
-        _, begun, future = found
-        self._observe(future.get_loop().time() - begun)
+        _, started, future = proposal
+        self._observe(future.get_loop().time() - started)
         if future.done():
             return
         if error is None:
@@ -91,20 +91,20 @@ class PendingProposals:
     def expire(self, now: int) -> None:
         """Fail the proposals whose deadline has passed at tick `now`. Relies on deadlines being added in order."""
         while self._pending:
-            number, (deadline, _, future) = next(iter(self._pending.items()))
+            seq, (deadline, _, future) = next(iter(self._pending.items()))
             if deadline > now:
                 return
-            del self._pending[number]
-            self._queue.pop(number, None)
-            self._fenced.pop(number, None)
+            del self._pending[seq]
+            self._queue.pop(seq, None)
+            self._fenced.pop(seq, None)
             _fail(future, Unavailable("no quorum of managers took the change in time; it may still commit later"))
 
     def fail(self, error: ShoalError, *, offered: bool = False) -> None:
         """Fail all pending proposals or, with `offered`, only those already submitted to a leader."""
-        for number in [number for number in self._pending if not (offered and number in self._queue)]:
-            self._queue.pop(number, None)
-            self._fenced.pop(number, None)
-            _fail(self._pending.pop(number)[2], error)
+        for seq in [seq for seq in self._pending if not (offered and seq in self._queue)]:
+            self._queue.pop(seq, None)
+            self._fenced.pop(seq, None)
+            _fail(self._pending.pop(seq)[2], error)
 
 
 def split_into_batches(entries: Iterable[bytes]) -> Iterator[list[bytes]]:
@@ -147,17 +147,17 @@ class PendingReads:
             self._awaiting_apply.append((index, futures))
 
     def on_applied(self, index: int) -> None:
-        done = [futures for wanted, futures in self._awaiting_apply if wanted <= index]
+        done = [futures for target, futures in self._awaiting_apply if target <= index]
         if done:
-            self._awaiting_apply = [(wanted, futures) for wanted, futures in self._awaiting_apply if wanted > index]
+            self._awaiting_apply = [(target, futures) for target, futures in self._awaiting_apply if target > index]
         for future in (f for futures in done for f in futures):
             if not future.done():
                 future.set_result(None)
 
     def retry(self) -> None:
         """Requeue the reads that have no read index yet, for example after a leader change."""
-        asked, self._awaiting_index = self._awaiting_index, {}
-        self._unsent.extend(future for futures in asked.values() for future in futures if not future.done())
+        in_flight, self._awaiting_index = self._awaiting_index, {}
+        self._unsent.extend(future for futures in in_flight.values() for future in futures if not future.done())
 
     def fail(self, error: ShoalError) -> None:
         self.retry()
@@ -168,7 +168,6 @@ class PendingReads:
 
 
 def strip_proposal_header(entry: bytes) -> bytes:
-    """Strip the proposer's header from an entry."""
     return entry[_HEADER.size :]
 
 

@@ -99,9 +99,9 @@ class Wal:
             self._last_index = 0
             data = path.read_bytes()
             end = 0
-            if (seal := self._keyring.cipher_from_header(data[:CIPHER_HEADER_SIZE], path)) is not None:
-                end, self._cipher = len(seal.header), seal
-                for record, end in _read_records(data, seal, path):  # noqa: B007 (the last end is used below)
+            if (cipher := self._keyring.cipher_from_header(data[:CIPHER_HEADER_SIZE], path)) is not None:
+                end, self._cipher = len(cipher.header), cipher
+                for record, end in _read_records(data, cipher, path):  # noqa: B007 (the last end is used below)
                     self._track_last_index(record)
                     yield record
             if end < len(data):
@@ -125,8 +125,8 @@ class Wal:
     def roll(self, hard_state: HardState) -> None:
         """Start a new segment, repeating the hard state so that older segments can be deleted. Raises NoSpace."""
         path = self._path(self._segment_number + 1)
-        fd, seal = _create_segment(path), self._keyring.new_cipher()
-        data = seal.header + _pack(Record(hard_state), seal, len(seal.header))
+        fd, cipher = _create_segment(path), self._keyring.new_cipher()
+        data = cipher.header + _pack(Record(hard_state), cipher, len(cipher.header))
         try:
             with translate_disk_full(self._folder):
                 write_all(fd, data)
@@ -141,7 +141,7 @@ class Wal:
             Segment(self._path(self._segment_number), self._last_index, self._size, self._cipher.key_id)
         )
         self._segment_number, self._fd, self._size, self._last_index = self._segment_number + 1, fd, len(data), 0
-        self._cipher = seal
+        self._cipher = cipher
 
     def prune(self, index: int) -> None:
         """Delete the oldest segments that contain no entry after `index`."""
@@ -197,46 +197,46 @@ def _crc(length: int, payload: bytes | memoryview) -> int:
     return zlib.crc32(payload, zlib.crc32(length.to_bytes(4, "little")))
 
 
-def _corruption_error(path: Path, at: int) -> ShoalError:
+def _corruption_error(path: Path, offset: int) -> ShoalError:
     return ShoalError(
-        f"the write-ahead log {path} is damaged at byte {at}: restore it, or remove this manager and join it again"
+        f"the write-ahead log {path} is damaged at byte {offset}: restore it, or remove this manager and join it again"
     )
 
 
-def _pack(record: Record, seal: FileCipher, at: int) -> bytes:
-    payload = seal.encrypt(at, _encode(record))
+def _pack(record: Record, cipher: FileCipher, offset: int) -> bytes:
+    payload = cipher.encrypt(offset, _encode(record))
     return _HEADER.pack(_MAGIC, len(payload), _crc(len(payload), payload)) + payload
 
 
-def _record_at(data: memoryview, at: int) -> tuple[memoryview, int] | None:
-    """Return the payload and end offset of the record at `at`, or None if it is incomplete or corrupt."""
-    start = at + _HEADER.size
+def _record_at(data: memoryview, offset: int) -> tuple[memoryview, int] | None:
+    """Return the payload and end offset of the record at `offset`, or None if it is incomplete or corrupt."""
+    start = offset + _HEADER.size
     if start > len(data):
         return None
-    magic, length, crc = _HEADER.unpack_from(data, at)
+    magic, length, crc = _HEADER.unpack_from(data, offset)
     payload = data[start : start + length]
     if magic != _MAGIC or len(payload) != length or _crc(length, payload) != crc:
         return None
     return payload, start + length
 
 
-def _read_records(data: bytes, seal: FileCipher, path: Path) -> Iterator[tuple[Record, int]]:
+def _read_records(data: bytes, cipher: FileCipher, path: Path) -> Iterator[tuple[Record, int]]:
     """Yield each record of a segment with its end offset, stopping at the first invalid one."""
-    view, at = memoryview(data), len(seal.header)
-    while (found := _record_at(view, at)) is not None:
+    view, offset = memoryview(data), len(cipher.header)
+    while (parsed := _record_at(view, offset)) is not None:
         try:
-            record = _decode(seal.decrypt(at, found[0]))
+            record = _decode(cipher.decrypt(offset, parsed[0]))
         except DecryptionError:
-            raise _corruption_error(path, at) from None
-        at = found[1]
-        yield record, at
+            raise _corruption_error(path, offset) from None
+        offset = parsed[1]
+        yield record, offset
 
 
 def _has_record_after(data: bytes, start: int) -> bool:
     view = memoryview(data)
-    at = data.find(_MAGIC, start)
-    while at >= 0:
-        if _record_at(view, at) is not None:
+    offset = data.find(_MAGIC, start)
+    while offset >= 0:
+        if _record_at(view, offset) is not None:
             return True
-        at = data.find(_MAGIC, at + 1)
+        offset = data.find(_MAGIC, offset + 1)
     return False

@@ -48,24 +48,24 @@ class CheckContext(NamedTuple):
 Check = Callable[[CheckContext], Iterable[Finding]]
 
 
-def membership(ward: CheckContext) -> Iterator[Finding]:
-    if ward.trouble:
-        yield Finding(level=ERROR, topic=MEMBERSHIP, text=ward.trouble)  # the message includes the remedy
+def membership(context: CheckContext) -> Iterator[Finding]:
+    if context.trouble:
+        yield Finding(level=ERROR, topic=MEMBERSHIP, text=context.trouble)  # the message includes the remedy
 
 
-def disk(ward: CheckContext) -> Iterator[Finding]:
-    devices = {folder.stat().st_dev: folder for folder in (ward.settings.state, ward.settings.root)}
-    for folder in devices.values():
-        yield from check_free_space(folder, os.statvfs(folder))
+def disk(context: CheckContext) -> Iterator[Finding]:
+    devices = {directory.stat().st_dev: directory for directory in (context.settings.state, context.settings.root)}
+    for directory in devices.values():
+        yield from check_free_space(directory, os.statvfs(directory))
 
 
-def check_free_space(folder: Path, found: os.statvfs_result) -> Iterator[Finding]:
+def check_free_space(directory: Path, stats: os.statvfs_result) -> Iterator[Finding]:
     step = "`shoal system df` shows what takes the space, `shoal system prune` removes what nothing uses"
-    kinds = (("space", found.f_bavail, found.f_blocks), ("inodes", found.f_favail, found.f_files))
-    for what, free, whole in kinds:  # some file systems report no inodes
-        if free < whole * _MIN_FREE_DISK_RATIO:
-            level = ERROR if free < whole * _MIN_FREE_DISK_RATIO / 10 else WARNING
-            text = f"only {free / whole:.1%} of the {what} on the disk of {folder} is free: pulls and containers' writes will fail"
+    kinds = (("space", stats.f_bavail, stats.f_blocks), ("inodes", stats.f_favail, stats.f_files))
+    for resource, free, total in kinds:  # some file systems report no inodes
+        if free < total * _MIN_FREE_DISK_RATIO:
+            level = ERROR if free < total * _MIN_FREE_DISK_RATIO / 10 else WARNING
+            text = f"only {free / total:.1%} of the {resource} on the disk of {directory} is free: pulls and containers' writes will fail"
             yield Finding(level=level, topic="disk", text=text, next=step)
 
 
@@ -83,19 +83,19 @@ def check_clock_state(state: int) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="clock", text=text, next="`timedatectl set-ntp true`, or install chrony")
 
 
-def certificates(ward: CheckContext) -> Iterator[Finding]:
+def certificates(context: CheckContext) -> Iterator[Finding]:
     now = time.time()
-    if own := collect_node_certificates(ward.identity, None).get("node"):
+    if node_cert := collect_node_certificates(context.identity, None).get("node"):
         step = "it should have been renewed by itself: `journalctl -u shoald` on this node says why it was not"
-        yield from expiry_findings("this node", own, now, step)
-    for flag, certificate in ward.served.items():
+        yield from expiry_findings("this node", node_cert, now, step)
+    for flag, certificate in context.served.items():
         yield from expiry_findings(f"--{flag}", certificate, now, "replace that file and restart shoald")
 
 
-def programs(ward: CheckContext) -> Iterator[Finding]:
-    for need in requirements.missing_requirements(ward.settings):
-        text = f"this machine lacks {need.name}: {need.purpose}"
-        level = ERROR if need.vital else WARNING
+def programs(context: CheckContext) -> Iterator[Finding]:
+    for requirement in requirements.missing_requirements(context.settings):
+        text = f"this machine lacks {requirement.name}: {requirement.purpose}"
+        level = ERROR if requirement.vital else WARNING
         yield Finding(level=level, topic="programs", text=text, next="`shoald setup --yes` installs it")
 
 
@@ -103,18 +103,18 @@ def cgroups(_: CheckContext) -> Iterator[Finding]:
     yield from check_cgroup_limits(host.supported_limits(cgroup_hierarchies()))
 
 
-def check_cgroup_limits(kept: Mapping[str, bool]) -> Iterator[Finding]:
-    if lacking := [what for fact, what in host.LIMIT_DESCRIPTIONS.items() if not kept[fact]]:
-        text = f"the kernel's control groups lack {', '.join(lacking)}: containers may take more than they are allowed"
+def check_cgroup_limits(supported: Mapping[str, bool]) -> Iterator[Finding]:
+    if missing := [description for name, description in host.LIMIT_DESCRIPTIONS.items() if not supported[name]]:
+        text = f"the kernel's control groups lack {', '.join(missing)}: containers may take more than they are allowed"
         step = "start the kernel with `cgroup_enable=memory swapaccount=1`"
         yield Finding(level=WARNING, topic="cgroups", text=text, next=step)
 
 
 def kernel(_: CheckContext) -> Iterator[Finding]:
-    folder = Path("/lib/modules")
+    directory = Path("/lib/modules")
     loaded = _PROC / "modules"
-    if loaded.exists() and loaded.read_text() and folder.is_dir():  # some kernels have everything built in
-        yield from check_kernel_modules(platform.release(), os.listdir(folder))
+    if loaded.exists() and loaded.read_text() and directory.is_dir():  # some kernels have everything built in
+        yield from check_kernel_modules(platform.release(), os.listdir(directory))
 
 
 def check_kernel_modules(release: str, installed: Iterable[str]) -> Iterator[Finding]:
@@ -139,46 +139,50 @@ def check_thread_count(running: int, allowed: int) -> Iterator[Finding]:
         yield Finding(level=ERROR, topic="processes", text=text, next=step)
 
 
-def forwarding(ward: CheckContext) -> Iterator[Finding]:
+def forwarding(context: CheckContext) -> Iterator[Finding]:
     """Check the forwarding sysctls. The daemon sets them at startup, but reloading all sysctls can revert them."""
-    wrong = [name for name, wanted in links.FORWARDING_SYSCTLS.items() if _sysctl_differs(_PROC / "sys" / name, wanted)]
-    if wrong and ward.repair:
+    wrong = [
+        name for name, expected in links.FORWARDING_SYSCTLS.items() if _sysctl_differs(_PROC / "sys" / name, expected)
+    ]
+    if wrong and context.repair:
         links.enable_forwarding(ipv6=False)
-    yield from changed_sysctl_findings(wrong, repaired=ward.repair)
+    yield from changed_sysctl_findings(wrong, repaired=context.repair)
 
 
-def _sysctl_differs(path: Path, wanted: str) -> bool:
-    return path.exists() and path.read_text().strip() != wanted
+def _sysctl_differs(path: Path, expected: str) -> bool:
+    return path.exists() and path.read_text().strip() != expected
 
 
 def changed_sysctl_findings(names: Iterable[str], *, repaired: bool) -> Iterator[Finding]:
     for name in names:
-        setting, wanted = name.replace("/", "."), links.FORWARDING_SYSCTLS[name]
-        text = f"the kernel's setting {setting} is not {wanted} any more, as containers' networks need it"
-        step = "" if repaired else f"`shoal doctor --repair`; to keep it, {setting}={wanted} in a file in /etc/sysctl.d"
+        setting, expected = name.replace("/", "."), links.FORWARDING_SYSCTLS[name]
+        text = f"the kernel's setting {setting} is not {expected} any more, as containers' networks need it"
+        step = (
+            "" if repaired else f"`shoal doctor --repair`; to keep it, {setting}={expected} in a file in /etc/sysctl.d"
+        )
         yield Finding(level=REPAIRED if repaired else ERROR, topic="forwarding", text=text, next=step)
 
 
-def managers(ward: CheckContext) -> Iterator[Finding]:
-    own = ward.identity
-    yield from connectivity.check_managers(address for address in own.managers if address != own.advertise)
+def managers(context: CheckContext) -> Iterator[Finding]:
+    identity = context.identity
+    yield from connectivity.check_managers(address for address in identity.managers if address != identity.advertise)
 
 
-def registry(ward: CheckContext) -> Iterator[Finding]:
-    yield from connectivity.check_registries(ward.settings)
+def registry(context: CheckContext) -> Iterator[Finding]:
+    yield from connectivity.check_registries(context.settings)
 
 
 def connections(_: CheckContext) -> Iterator[Finding]:
-    folder = _PROC / "sys/net/netfilter"
-    if (folder / "nf_conntrack_count").exists():
-        open_, most = (int((folder / f"nf_conntrack_{name}").read_text()) for name in ("count", "max"))
-        yield from check_conntrack_usage(open_, most)
+    directory = _PROC / "sys/net/netfilter"
+    if (directory / "nf_conntrack_count").exists():
+        count, limit = (int((directory / f"nf_conntrack_{name}").read_text()) for name in ("count", "max"))
+        yield from check_conntrack_usage(count, limit)
 
 
-def check_conntrack_usage(open_: int, most: int) -> Iterator[Finding]:
-    if most and open_ > 0.9 * most:
-        text = f"the kernel follows {open_} connections, and {most} is its limit: new ones will fail"
-        step = f"`sysctl net.netfilter.nf_conntrack_max={2 * most}`"
+def check_conntrack_usage(count: int, limit: int) -> Iterator[Finding]:
+    if limit and count > 0.9 * limit:
+        text = f"the kernel follows {count} connections, and {limit} is its limit: new ones will fail"
+        step = f"`sysctl net.netfilter.nf_conntrack_max={2 * limit}`"
         yield Finding(level=ERROR, topic="connections", text=text, next=step)
 
 
@@ -221,13 +225,13 @@ def check_neighbor_overflow(version: str, limit: kernel_limits.KernelLimit, stat
 
 def memory(_: CheckContext) -> Iterator[Finding]:
     lines = (line.split() for line in (_PROC / "meminfo").read_text().splitlines())
-    found = {name.rstrip(":"): int(kilobytes) for name, kilobytes, *_ in lines}
-    yield from check_available_memory(found["MemAvailable"], found["MemTotal"])
+    meminfo = {name.rstrip(":"): int(kilobytes) for name, kilobytes, *_ in lines}
+    yield from check_available_memory(meminfo["MemAvailable"], meminfo["MemTotal"])
 
 
-def check_available_memory(free: int, whole: int) -> Iterator[Finding]:
-    if free < whole * 0.05:
-        text = f"only {free / whole:.1%} of this machine's memory is available: the kernel may soon kill processes"
+def check_available_memory(free: int, total: int) -> Iterator[Finding]:
+    if free < total * 0.05:
+        text = f"only {free / total:.1%} of this machine's memory is available: the kernel may soon kill processes"
         step = "`shoal stats` shows what containers take; `--memory` bounds them"
         yield Finding(level=WARNING, topic="memory", text=text, next=step)
 

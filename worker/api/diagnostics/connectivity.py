@@ -21,10 +21,10 @@ Address = tuple[str, int]
 
 def find_unreachable(addresses: Iterable[Address]) -> dict[Address, str]:
     """Return the error for each address that does not accept a connection."""
-    wanted = list(dict.fromkeys(addresses))
+    unique = list(dict.fromkeys(addresses))
     with ThreadPoolExecutor(_MAX_CONCURRENT_PROBES) as pool:
-        reasons = [*pool.map(_connect_error, wanted)]
-    return {address: reason for address, reason in zip(wanted, reasons, strict=True) if reason}
+        reasons = [*pool.map(_connect_error, unique)]
+    return {address: reason for address, reason in zip(unique, reasons, strict=True) if reason}
 
 
 def _connect_error(address: Address) -> str:

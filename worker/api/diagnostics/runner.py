@@ -39,7 +39,7 @@ class NodeChecker:
             "store-cert": settings.store_cert,
         }
         self._server_certificates = {
-            flag: found for flag, path in files.items() if (found := load_server_certificate(path))
+            flag: cert for flag, path in files.items() if (cert := load_server_certificate(path))
         }
         self._running_checks: dict[tuple[Check, bool], Future[list[Finding]]] = {}
 
@@ -54,16 +54,16 @@ class NodeChecker:
 
     async def run_checks(self, repair: bool) -> list[Finding]:
         member = self._membership
-        ward = CheckContext(self._settings, member.identity, member.error, self._server_certificates, repair)
-        found = await asyncio.gather(*(self._run_check(check, ward) for check in self._checks))
-        return [*(finding for told in found for finding in told), *self._extra_findings()]
+        context = CheckContext(self._settings, member.identity, member.error, self._server_certificates, repair)
+        results = await asyncio.gather(*(self._run_check(check, context) for check in self._checks))
+        return [*(finding for result in results for finding in result), *self._extra_findings()]
 
-    async def _run_check(self, check: Check, ward: CheckContext) -> list[Finding]:
+    async def _run_check(self, check: Check, context: CheckContext) -> list[Finding]:
         """Run one check. Concurrent callers share the same run and result."""
-        asked = (check, ward.repair)
-        if asked not in self._running_checks or self._running_checks[asked].done():
-            self._running_checks[asked] = run_in_daemon_thread(partial(run_check, check, ward), "checkup")
-        done, _ = await asyncio.wait({asyncio.wrap_future(self._running_checks[asked])}, timeout=CHECK_TIMEOUT)
+        key = (check, context.repair)
+        if key not in self._running_checks or self._running_checks[key].done():
+            self._running_checks[key] = run_in_daemon_thread(partial(run_check, check, context), "checkup")
+        done, _ = await asyncio.wait({asyncio.wrap_future(self._running_checks[key])}, timeout=CHECK_TIMEOUT)
         return (
             done.pop().result()
             if done

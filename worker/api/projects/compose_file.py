@@ -25,24 +25,24 @@ _caller_locks = KeyedLocks()
 
 async def load_compose_text(engine: Engine, stack: str, text: str) -> Deployment:
     """Load a compose file from its text, with no other files available. Raises InvalidArgument listing all errors."""
-    async with engine.builder.workspace() as folder:
-        (folder / COMPOSE_FILE_NAME).write_text(text, encoding="utf-8")
-        return await load_compose_file(folder, COMPOSE_FILE_NAME, stack)
+    async with engine.builder.workspace() as directory:
+        (directory / COMPOSE_FILE_NAME).write_text(text, encoding="utf-8")
+        return await load_compose_file(directory, COMPOSE_FILE_NAME, stack)
 
 
-async def load_compose_file(folder: Path, path: str, stack: str) -> Deployment:
-    """Load the compose file at `path` under `folder`. It can refer only to files in that directory. Raises InvalidArgument.
+async def load_compose_file(directory: Path, path: str, stack: str) -> Deployment:
+    """Load the compose file at `path` under `directory`. It can refer only to files in that directory. Raises InvalidArgument.
 
     Each load needs a child process and its memory, so each caller's loads run one at a time.
     """
     async with _caller_locks[caller.current().name or stack]:
-        return await _load_in_child(folder, path, stack)
+        return await _load_in_child(directory, path, stack)
 
 
-async def _load_in_child(folder: Path, path: str, stack: str) -> Deployment:
+async def _load_in_child(directory: Path, path: str, stack: str) -> Deployment:
     job = {
         "parent": os.getpid(),
-        "folder": str(folder),
+        "folder": str(directory),
         "path": path,
         "stack": stack,
         "memory": MAX_COMPOSE_READER_MEMORY,
@@ -53,7 +53,7 @@ async def _load_in_child(folder: Path, path: str, stack: str) -> Deployment:
     )  # fmt: skip
     try:
         async with asyncio.timeout(_LOAD_TIMEOUT):
-            answer, _ = await process.communicate()
+            output, _ = await process.communicate()
     except TimeoutError:
         raise InvalidArgument(f"reading {path} takes longer than {_LOAD_TIMEOUT} seconds") from None
     finally:
@@ -66,4 +66,4 @@ async def _load_in_child(folder: Path, path: str, stack: str) -> Deployment:
         )
     if process.returncode:
         raise ShoalError(f"the process that reads {path} has failed: see the daemon's log")
-    return parse_object(parse_job_result(answer), Deployment)
+    return parse_object(parse_job_result(output), Deployment)

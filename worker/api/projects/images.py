@@ -36,24 +36,31 @@ async def pin_deployment_images(
     credentials stored in the cluster, which are not copied into services. A digest that cannot be resolved is omitted, and the
     managers keep the previous one.
     """
-    turns, wanted = asyncio.Semaphore(_MAX_CONCURRENT_LOOKUPS), dict[str, tuple[Reference, Credentials]]()
+    semaphore, lookups = asyncio.Semaphore(_MAX_CONCURRENT_LOOKUPS), dict[str, tuple[Reference, Credentials]]()
     for name, service in deployment.project.get("services", {}).items():
         if not deployment.only or name in deployment.only:
             with suppress(InvalidArgument):  # the managers report invalid references
                 image = parse_reference(str(service.get("image") or ""))
-                given = {AUTH_HEADER: deployment.accounts.get(name, ""), CONFIG_HEADER: headers.get(CONFIG_HEADER, "")}
-                wanted[name] = image, credentials_from_headers(given, image.domain)
+                auth_headers = {
+                    AUTH_HEADER: deployment.accounts.get(name, ""),
+                    CONFIG_HEADER: headers.get(CONFIG_HEADER, ""),
+                }
+                lookups[name] = image, credentials_from_headers(auth_headers, image.domain)
 
-    async def resolve_digest(image: Reference, account: Credentials) -> PinnedImage | None:
+    async def resolve_digest(image: Reference, credentials: Credentials) -> PinnedImage | None:
         with suppress(ShoalError):
-            async with turns:
-                kept = credentials_from_headers({AUTH_HEADER: cluster.get(image.domain, "")}, image.domain)
-                found = await try_credentials((account, kept), lambda one: engine.distribution.describe(image, one))
-                return parse_object(pin_from_distribution(found), PinnedImage)
+            async with semaphore:
+                stored = credentials_from_headers({AUTH_HEADER: cluster.get(image.domain, "")}, image.domain)
+                result = await try_credentials(
+                    (credentials, stored), lambda item: engine.distribution.describe(image, item)
+                )
+                return parse_object(pin_from_distribution(result), PinnedImage)
         return None
 
-    asked = [*{one for name, one in wanted.items() if name not in deployment.images and not one[0].digest}]
-    told = dict(zip(asked, await asyncio.gather(*(resolve_digest(*one) for one in asked)), strict=True))
-    images = {name: found for name, one in wanted.items() if (found := told.get(one))}
-    own = {name: encode_auth_header(account) for name, (_, account) in wanted.items() if account != ANONYMOUS}
-    return replace(deployment, images=images | deployment.images, accounts=own | deployment.accounts)
+    pending = [*{item for name, item in lookups.items() if name not in deployment.images and not item[0].digest}]
+    pins = dict(zip(pending, await asyncio.gather(*(resolve_digest(*item) for item in pending)), strict=True))
+    images = {name: result for name, item in lookups.items() if (result := pins.get(item))}
+    client_auth = {
+        name: encode_auth_header(credentials) for name, (_, credentials) in lookups.items() if credentials != ANONYMOUS
+    }
+    return replace(deployment, images=images | deployment.images, accounts=client_auth | deployment.accounts)

@@ -49,8 +49,8 @@ _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-
 
 def read_project(path: str, stack: str) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
-    beside = os.path.join(os.path.dirname(path), ".env")
-    env = read_dotenv(beside, {}) if os.path.isfile(beside) else {}
+    env_path = os.path.join(os.path.dirname(path), ".env")
+    env = read_dotenv(env_path, {}) if os.path.isfile(env_path) else {}
     compose = load_compose([path], {**env, "COMPOSE_PROJECT_NAME": stack}, as_project=True)
     try:
         compose, inactive = apply_profiles(compose, env.get("COMPOSE_PROFILES", ""))
@@ -58,25 +58,25 @@ def read_project(path: str, stack: str) -> Deployment:
             raise ComposeError(
                 "services", "each has a profile, and COMPOSE_PROFILES in the .env beside the file names none of them"
             )
-        _raise_errors([fault for name in compose["services"] for fault in _local_only_errors(name, compose)], compose)
+        _raise_errors([error for name in compose["services"] for error in _local_only_errors(name, compose)], compose)
         sections, files = normalize_project(compose), read_contents(compose)
-    except ComposeError as fault:
-        _raise_errors([fault], compose)
+    except ComposeError as error:
+        _raise_errors([error], compose)
         raise
     services, before = (
-        {name: _without_key(service, "profiles") for name, service in found.items()}
-        for found in (sections["services"], legacy_services(compose, sections))
+        {name: _without_key(service, "profiles") for name, service in group.items()}
+        for group in (sections["services"], legacy_services(compose, sections))
     )
     project = {section: dict(entries) for section, entries in sections.items()} | {"services": services}
     _raise_errors(translate_project(stack, project).faults, compose)
-    held = {f"{section}.{name}": data for section, found in files.items() for name, data in found.items()}
-    return Deployment(project=project, contents=held, before=before, inactive=inactive, notes=compose.warnings)
+    contents = {f"{section}.{name}": data for section, group in files.items() for name, data in group.items()}
+    return Deployment(project=project, contents=contents, before=before, inactive=inactive, notes=compose.warnings)
 
 
-def _raise_errors(faults: Sequence[ComposeError], compose: Compose) -> None:
+def _raise_errors(errors: Sequence[ComposeError], compose: Compose) -> None:
     """Raise InvalidArgument if there are any errors."""
-    if faults:
-        raise InvalidArgument("\n".join(map(compose.format_error, faults)))
+    if errors:
+        raise InvalidArgument("\n".join(map(compose.format_error, errors)))
 
 
 def _local_only_errors(name: str, compose: Compose) -> Iterator[ComposeError]:
@@ -86,10 +86,10 @@ def _local_only_errors(name: str, compose: Compose) -> Iterator[ComposeError]:
             f"services.{name}.build",
             "the cluster builds no images itself: `shoal up` does, or build and push the image elsewhere, and name it by image",
         )
-    if folder := first_relative_source(name, compose):
+    if source := first_relative_source(name, compose):
         yield ComposeError(
             f"services.{name}.volumes",
-            f"{folder} is a folder beside the file, which no node has: use configs, or a volume",
+            f"{source} is a folder beside the file, which no node has: use configs, or a volume",
         )
 
 
@@ -97,8 +97,8 @@ def _without_key(service: dict[str, Any], key: str) -> dict[str, Any]:
     return {name: value for name, value in service.items() if name != key}
 
 
-def _confine(folder: str) -> None:
-    """Chroot into `folder` and drop privileges.
+def _confine(directory: str) -> None:
+    """Chroot into `directory` and drop privileges.
 
     No Python or C library module may be loaded afterward, because it would come from the untrusted directory.
     """
@@ -106,7 +106,7 @@ def _confine(folder: str) -> None:
         codecs.lookup(name)
     sys.modules["pwd"] = None  # type: ignore[assignment]  # by which "~name" is looked up
     sys.meta_path.clear()
-    os.chroot(folder)
+    os.chroot(directory)
     os.chdir("/")
     os.setgroups([])
     os.setresgid(_UNPRIVILEGED_ID, _UNPRIVILEGED_ID, _UNPRIVILEGED_ID)
@@ -126,14 +126,14 @@ def main() -> int:
     _confine(job["folder"])
     die_with_parent(signal.SIGKILL)  # changing the user clears the death signal
     try:
-        answer = b'{"ok":' + msgspec.json.encode(read_project(job["path"].lstrip("/"), job["stack"])) + b"}"
+        result = b'{"ok":' + msgspec.json.encode(read_project(job["path"].lstrip("/"), job["stack"])) + b"}"
     except InvalidArgument as error:
-        answer = _encode_error(error.message)
+        result = _encode_error(error.message)
     except MemoryError:
-        answer = _encode_error(
+        result = _encode_error(
             f"reading {job['path']} takes more than {job['memory'] >> 20} MiB of memory: make the file smaller"
         )
-    sys.stdout.buffer.write(answer)
+    sys.stdout.buffer.write(result)
     return 0
 
 

@@ -20,33 +20,33 @@ from worker.host.node import Engine
 from worker.images.distribution.credentials import CONFIG_HEADER
 
 
-async def fetch_deployment(engine: Engine, wanted: FetchProjectRequest) -> FetchProjectResponse:
+async def fetch_deployment(engine: Engine, request: FetchProjectRequest) -> FetchProjectResponse:
     """Fetch the project and pin its images. Raises InvalidArgument, Unsupported."""
-    async with engine.builder.workspace() as folder:
-        found = await fetch_project(wanted, folder)
-    if found.deployment is None:
-        return found
+    async with engine.builder.workspace() as directory:
+        response = await fetch_project(request, directory)
+    if response.deployment is None:
+        return response
     return replace(
-        found,
+        response,
         deployment=await pin_deployment_images(
-            engine, found.deployment, {CONFIG_HEADER: wanted.accounts}, wanted.cluster
+            engine, response.deployment, {CONFIG_HEADER: request.accounts}, request.cluster
         ),
     )
 
 
-async def fetch_project(wanted: FetchProjectRequest, folder: Path) -> FetchProjectResponse:
-    """Fetch the project into the empty `folder`, without pinning images. The result has no deployment if the commit is unchanged."""
-    follow = wanted.follow
+async def fetch_project(request: FetchProjectRequest, directory: Path) -> FetchProjectResponse:
+    """Fetch the project into the empty `directory`, without pinning images. The result has no deployment if the commit is unchanged."""
+    follow = request.follow
     source = GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
-    hosts = folder / "hosts"
-    hosts.write_text(wanted.hosts)
-    with _git_environment(source, wanted.key, hosts) as environment:
-        if (commit := await resolve_remote_commit(source, folder, environment)) == wanted.known:
+    hosts = directory / "hosts"
+    hosts.write_text(request.hosts)
+    with _git_environment(source, request.key, hosts) as environment:
+        if (commit := await resolve_remote_commit(source, directory, environment)) == request.known:
             return FetchProjectResponse(commit=commit, hosts=hosts.read_text())
-        place = await fetch_repository(source, folder, environment)
-    commit = (place / ".git" / "HEAD").read_text().strip()  # the branch may have advanced since the check
+        checkout = await fetch_repository(source, directory, environment)
+    commit = (checkout / ".git" / "HEAD").read_text().strip()  # the branch may have advanced since the check
     return FetchProjectResponse(
-        commit=commit, deployment=await load_compose_file(place, follow.path, wanted.stack), hosts=hosts.read_text()
+        commit=commit, deployment=await load_compose_file(checkout, follow.path, request.stack), hosts=hosts.read_text()
     )
 
 
@@ -58,12 +58,12 @@ def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Map
         return
     if not key:
         raise InvalidArgument(f"{source.url} needs an SSH key: keep one in a secret of the cluster, and name that")
-    file = os.memfd_create("key")
+    fd = os.memfd_create("key")
     try:
-        os.fchmod(file, 0o600)
-        os.write(file, key.strip() + b"\n")
+        os.fchmod(fd, 0o600)
+        os.write(fd, key.strip() + b"\n")
         options = (
-            *("BatchMode=yes", "IdentitiesOnly=yes", f"IdentityFile=/proc/{os.getpid()}/fd/{file}"),
+            *("BatchMode=yes", "IdentitiesOnly=yes", f"IdentityFile=/proc/{os.getpid()}/fd/{fd}"),
             *("StrictHostKeyChecking=accept-new", f"UserKnownHostsFile={hosts}", "LogLevel=ERROR"),
         )
         ssh = shlex.join(["ssh", "-F", "/dev/null", *(word for option in options for word in ("-o", option))])
@@ -75,4 +75,4 @@ def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Map
             f"the host of {source.url} shows another SSH key than at first: if that is right, run `shoal stack follow` again"
         ) from None
     finally:
-        os.close(file)
+        os.close(fd)

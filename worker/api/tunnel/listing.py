@@ -33,37 +33,39 @@ def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
         limit = query_int(request, "limit", 0) or 0
         query = request.rel_url.without_query_params("limit").raw_query_string
         manager.require_local_manager()
-        places = msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
-        found: list[dict[str, Any]] = []
+        nodes = msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
+        containers: list[dict[str, Any]] = []
         warnings = []
         async with while_connected(request):
-            for place, told in await pool.get_all(places, f"/containers/json?{query}", LIST_TIMEOUT):
-                if isinstance(told, InvalidArgument):
-                    raise told
-                if isinstance(told, ShoalError):
-                    warnings.append(f"the containers of node {place.host} are missing: {told.message}")
+            for node, result in await pool.get_all(nodes, f"/containers/json?{query}", LIST_TIMEOUT):
+                if isinstance(result, InvalidArgument):
+                    raise result
+                if isinstance(result, ShoalError):
+                    warnings.append(f"the containers of node {node.host} are missing: {result.message}")
                 else:
-                    found += [container | {"Node": place.host} for container in told]
-        found.sort(key=lambda container: container["Created"], reverse=True)
-        return json_response({"Containers": found[:limit] if limit > 0 else found, "Warnings": sorted(warnings)})
+                    containers += [container | {"Node": node.host} for container in result]
+        containers.sort(key=lambda container: container["Created"], reverse=True)
+        return json_response(
+            {"Containers": containers[:limit] if limit > 0 else containers, "Warnings": sorted(warnings)}
+        )
 
     return [web.get(LOCATE_PATH, list_containers)]
 
 
 async def find_standalone_container(
-    pool: TunnelPool, places: Sequence[NodeLocation], name: str
+    pool: TunnelPool, nodes: Sequence[NodeLocation], name: str
 ) -> ContainerLocation | None:
     """Search the nodes for a standalone container, skipping those that fail. Raises InvalidArgument if several have a match."""
-    answers = await pool.get_all(places, f"/containers/{quote(name, safe='')}/json", FIND_TIMEOUT)
-    found = [(place, told) for place, told in answers if not isinstance(told, ShoalError)]
-    if len(found) > 1:
-        hosts = ", ".join(sorted(place.host for place, _ in found))
+    results = await pool.get_all(nodes, f"/containers/{quote(name, safe='')}/json", FIND_TIMEOUT)
+    matches = [(node, result) for node, result in results if not isinstance(result, ShoalError)]
+    if len(matches) > 1:
+        hosts = ", ".join(sorted(node.host for node, _ in matches))
         raise InvalidArgument(f"several nodes have a container {name} ({hosts}): use its id")
-    return _container_location(*found[0]) if found else None
+    return _container_location(*matches[0]) if matches else None
 
 
-def _container_location(node: NodeLocation, told: Any) -> ContainerLocation:
-    container = msgspec.convert(told, _ContainerRef)
+def _container_location(node: NodeLocation, document: Any) -> ContainerLocation:
+    container = msgspec.convert(document, _ContainerRef)
     fields = msgspec.structs.asdict(node)
     return ContainerLocation(
         task_id="", task_name=container.name.removeprefix("/"), container_id=container.id, **fields

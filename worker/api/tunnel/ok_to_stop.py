@@ -28,27 +28,29 @@ def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
     async def get_stop_impact(request: web.Request) -> web.Response:
         manager.require_local_manager()
         name = quote(request.match_info["id"], safe="")
-        told = msgspec.json.decode(await manager.call("GET", f"{STOP_IMPACT_PATH}/{name}"), type=StopImpact)
-        places = msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
-        there = [place for place in places if place.node_id == told.node_id and told.state != "down"]
-        for _, answer in await pool.get_all(there, usage.NODE_USAGE_PATH, NODE_TIMEOUT):
-            told = add_container_findings(told, answer)
-        return http.json_response(told)
+        impact = msgspec.json.decode(await manager.call("GET", f"{STOP_IMPACT_PATH}/{name}"), type=StopImpact)
+        nodes = msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
+        targets = [node for node in nodes if node.node_id == impact.node_id and impact.state != "down"]
+        for _, result in await pool.get_all(targets, usage.NODE_USAGE_PATH, NODE_TIMEOUT):
+            impact = add_container_findings(impact, result)
+        return http.json_response(impact)
 
     return [web.get(OK_TO_STOP_PATH, get_stop_impact)]
 
 
-def add_container_findings(told: StopImpact, answer: object) -> StopImpact:
-    """Add findings about standalone containers. `answer` is the node's UsageSample, or the ShoalError from requesting it."""
-    known = None if isinstance(answer, ShoalError) else msgspec.convert(answer, UsageSample).others
-    if known is None:
-        why = answer.message if isinstance(answer, ShoalError) else "it runs an older Shoal"
-        text = f"nobody knows which containers outside of services run there: {why}"
-        found = Finding(level=UNKNOWN, topic="containers", text=text, next="`docker ps` there")
-        return replace(told, findings=[*told.findings, found])
-    told = replace(told, returning=known.running - known.ending)
-    if not known.ending:
-        return told
-    text = f"containers outside of services that would not start again with the machine: {known.ending}"
+def add_container_findings(impact: StopImpact, result: object) -> StopImpact:
+    """Add findings about standalone containers. `result` is the node's UsageSample, or the ShoalError from requesting it."""
+    counts = None if isinstance(result, ShoalError) else msgspec.convert(result, UsageSample).others
+    if counts is None:
+        reason = result.message if isinstance(result, ShoalError) else "it runs an older Shoal"
+        text = f"nobody knows which containers outside of services run there: {reason}"
+        finding = Finding(level=UNKNOWN, topic="containers", text=text, next="`docker ps` there")
+        return replace(impact, findings=[*impact.findings, finding])
+    impact = replace(impact, returning=counts.running - counts.ending)
+    if not counts.ending:
+        return impact
+    text = f"containers outside of services that would not start again with the machine: {counts.ending}"
     step = "`docker ps` there shows them; `docker update --restart unless-stopped NAME` lets one start again"
-    return replace(told, findings=[*told.findings, Finding(level=WARNING, topic="containers", text=text, next=step)])
+    return replace(
+        impact, findings=[*impact.findings, Finding(level=WARNING, topic="containers", text=text, next=step)]
+    )

@@ -46,7 +46,7 @@ class _Connection(NamedTuple):
 
 
 class TunnelPool:
-    """Opens and reuses tunnel connections. `own` connects to this node's own tunnel server."""
+    """Opens and reuses tunnel connections. `connect_local` connects to this node's own tunnel server."""
 
     def __init__(self, membership: Membership, own: LocalConnector) -> None:
         self._membership = membership
@@ -55,13 +55,13 @@ class TunnelPool:
         self._closing: set[asyncio.Task[None]] = set()
 
     @asynccontextmanager
-    async def connect(self, place: NodeLocation) -> AsyncIterator[TunnelStream]:
+    async def connect(self, node: NodeLocation) -> AsyncIterator[TunnelStream]:
         """Yield a stream for one request, whose response must be read to the end. Raises TunnelNotServed, Unavailable."""
-        if place.node_id == self._membership.node_id:
-            async with self._connect_local() as own:
-                yield own
+        if node.node_id == self._membership.node_id:
+            async with self._connect_local() as local:
+                yield local
             return
-        connection = self._take_idle(place) or await self._open(place)
+        connection = self._take_idle(node) or await self._open(node)
         stream = WebSocketStream(connection.carrier)
         try:
             async with abort_on_disconnect(connection.carrier.get_extra_info("socket")):
@@ -80,8 +80,8 @@ class TunnelPool:
         data = bytearray()
         async with self.connect(place) as stream:
             await stream.send(f"GET {target} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n".encode())
-            while piece := await stream.read():
-                data += piece
+            while chunk := await stream.read():
+                data += chunk
         head, _, body = bytes(data).partition(b"\r\n\r\n")
         try:
             status, document = int(head.split()[1]), msgspec.json.decode(body)
@@ -92,21 +92,23 @@ class TunnelPool:
         return document
 
     async def get_all(
-        self, places: Sequence[NodeLocation], target: str, limit: float
+        self, nodes: Sequence[NodeLocation], target: str, timeout: float
     ) -> list[tuple[NodeLocation, Any]]:
-        """GET `target` from all nodes concurrently. Return each node's JSON or ShoalError. `limit` is the timeout per node, in seconds."""
-        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
+        """GET `target` from all nodes concurrently. Return each node's JSON or ShoalError. `timeout` is the timeout per node, in
+        seconds.
+        """
+        semaphore = asyncio.Semaphore(MAX_CONCURRENT_NODES)
 
-        async def query_node(place: NodeLocation) -> tuple[NodeLocation, Any]:
+        async def query_node(node: NodeLocation) -> tuple[NodeLocation, Any]:
             try:
-                async with free, asyncio.timeout(limit):
-                    return place, await self.get(place, target)
+                async with semaphore, asyncio.timeout(timeout):
+                    return node, await self.get(node, target)
             except ShoalError as error:
-                return place, error
+                return node, error
             except OSError as error:
-                return place, Unavailable(describe_request_error(error))
+                return node, Unavailable(describe_request_error(error))
 
-        return await asyncio.gather(*map(query_node, places))
+        return await asyncio.gather(*map(query_node, nodes))
 
     def _return_to_pool(self, connection: _Connection) -> None:
         self._idle[connection] = asyncio.get_running_loop().call_later(IDLE_TIMEOUT, self._expire, connection)
@@ -118,11 +120,11 @@ class TunnelPool:
         self._idle.clear()
         await asyncio.gather(*self._closing)
 
-    def _take_idle(self, place: NodeLocation) -> _Connection | None:
-        found = next((one for one in self._idle if one.node_id == place.node_id and one.is_open), None)
-        if found is not None:
-            self._idle.pop(found).cancel()
-        return found
+    def _take_idle(self, node: NodeLocation) -> _Connection | None:
+        connection = next((idle for idle in self._idle if idle.node_id == node.node_id and idle.is_open), None)
+        if connection is not None:
+            self._idle.pop(connection).cancel()
+        return connection
 
     def _expire(self, connection: _Connection) -> None:
         del self._idle[connection]
@@ -130,30 +132,30 @@ class TunnelPool:
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
 
-    async def _open(self, place: NodeLocation) -> _Connection:
+    async def _open(self, node: NodeLocation) -> _Connection:
         tls = self._membership.tls
-        if tls is None or not (place.address and place.grant):
-            raise TunnelNotServed(f"node {place.host} is down, or serves no other nodes", ("node", place.node_id))
+        if tls is None or not (node.address and node.grant):
+            raise TunnelNotServed(f"node {node.host} is down, or serves no other nodes", ("node", node.node_id))
         session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(socket_factory=keepalive_socket, ssl=tls.nodes),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT),
         )
         try:
             async with asyncio.timeout(2 * CONNECT_TIMEOUT):
-                headers, url = {GRANT_HEADER: place.grant}, f"https://{place.address}{TUNNEL_PATH}"
-                carrier = await session.ws_connect(url, headers=headers, max_msg_size=2 * CHUNK_SIZE)
-                return _Connection(place.node_id, session, carrier)
+                headers, url = {GRANT_HEADER: node.grant}, f"https://{node.address}{TUNNEL_PATH}"
+                websocket = await session.ws_connect(url, headers=headers, max_msg_size=2 * CHUNK_SIZE)
+                return _Connection(node.node_id, session, websocket)
         except BaseException as error:
             await session.close()
             if isinstance(error, aiohttp.WSServerHandshakeError):
                 if error.status == 404:
                     raise TunnelNotServed(
-                        f"node {place.host} is of an earlier release", ("node", place.node_id)
+                        f"node {node.host} is of an earlier release", ("node", node.node_id)
                     ) from None
-                raise Unavailable(f"node {place.host} refuses this one (status {error.status})") from None
+                raise Unavailable(f"node {node.host} refuses this one (status {error.status})") from None
             if isinstance(error, aiohttp.ClientError | OSError):
                 raise Unavailable(
-                    f"node {place.host} cannot be reached at {place.address} ({describe_request_error(error)})"
+                    f"node {node.host} cannot be reached at {node.address} ({describe_request_error(error)})"
                 ) from None
             raise
 

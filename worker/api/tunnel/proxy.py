@@ -62,8 +62,8 @@ class _CachedLocation(NamedTuple):
         return self.asker == caller.current() and time.monotonic() < self.until
 
 
-def _cache_entry(place: ContainerLocation, seconds: float) -> _CachedLocation:
-    return _CachedLocation(place, caller.current(), time.monotonic() + seconds)
+def _cache_entry(location: ContainerLocation, ttl: float) -> _CachedLocation:
+    return _CachedLocation(location, caller.current(), time.monotonic() + ttl)
 
 
 class TunnelProxy:
@@ -85,80 +85,82 @@ class TunnelProxy:
             name = next((name for kind, name in error.objects if kind in ("container", "exec")), "")
             if has_response_started(request):
                 raise
-            place = await self._locate(name)
-            if place is None or (place.node_id == self._membership.node_id and place.container_id.startswith(name)):
+            location = await self._locate(name)
+            if location is None or (
+                location.node_id == self._membership.node_id and location.container_id.startswith(name)
+            ):
                 raise
             endpoint = route_name(request)
-            where = f"this task's container is {place.task_name} on node {place.host}"
-            if not place.task_id:
-                where = f"it is on node {place.host}"
-            check_container_entry(endpoint, place)
-            if endpoint == _INSPECT_ENDPOINT and place.task_id and place.task_id.startswith(name):
+            detail = f"this task's container is {location.task_name} on node {location.host}"
+            if not location.task_id:
+                detail = f"it is on node {location.host}"
+            check_container_entry(endpoint, location)
+            if endpoint == _INSPECT_ENDPOINT and location.task_id and location.task_id.startswith(name):
                 # `docker inspect` tries the task next and should show that instead.
-                raise NotFound(f"{error.message}: {where}: use that name", *error.objects) from None
+                raise NotFound(f"{error.message}: {detail}: use that name", *error.objects) from None
             if not has_route_flag(endpoint, TUNNEL):
-                hint = "use that name" if place.node_id == self._membership.node_id else "ask there"
-                raise NotFound(f"{error.message}: {where}: {hint}", *error.objects) from None
+                hint = "use that name" if location.node_id == self._membership.node_id else "ask there"
+                raise NotFound(f"{error.message}: {detail}: {hint}", *error.objects) from None
             if endpoint == _INSPECT_ENDPOINT:
-                self._last_inspected = {name: _cache_entry(place, CONTAINER_CACHE_TTL)}
+                self._last_inspected = {name: _cache_entry(location, CONTAINER_CACHE_TTL)}
                 if caller.current().role == VIEW:
-                    return await self._inspect_redacted(request, place)
-            return await self._forward(request, endpoint, place, f"{error.message}: {where}")
+                    return await self._inspect_redacted(request, location)
+            return await self._forward(request, endpoint, location, f"{error.message}: {detail}")
 
     async def _locate(self, name: str) -> ContainerLocation | None:
-        seen = self._exec_locations.get(name) or self._last_inspected.pop(name, None)
-        if seen is not None and seen.is_valid:
-            return seen.place
-        asked = (seen.place.task_id or seen.place.container_id) if seen else name
-        found = await self._query_manager(f"{LOCATE_PATH}/{quote(asked, safe='')}", None) if name else None
-        if found is not None:
-            return msgspec.convert(found, ContainerLocation)
-        return await self._locate_standalone(asked) if name and caller.current().role == caller.ADMIN else None
+        cached = self._exec_locations.get(name) or self._last_inspected.pop(name, None)
+        if cached is not None and cached.is_valid:
+            return cached.place
+        reference = (cached.place.task_id or cached.place.container_id) if cached else name
+        response = await self._query_manager(f"{LOCATE_PATH}/{quote(reference, safe='')}", None) if name else None
+        if response is not None:
+            return msgspec.convert(response, ContainerLocation)
+        return await self._locate_standalone(reference) if name and caller.current().role == caller.ADMIN else None
 
     async def _locate_standalone(self, name: str) -> ContainerLocation | None:
-        found = msgspec.convert(await self._query_manager(LOCATE_PATH, [], open="1"), list[NodeLocation])
-        places = [place for place in found if place.node_id != self._membership.node_id]
-        return await find_standalone_container(self._pool, places, name) if places else None
+        nodes = msgspec.convert(await self._query_manager(LOCATE_PATH, [], open="1"), list[NodeLocation])
+        peers = [node for node in nodes if node.node_id != self._membership.node_id]
+        return await find_standalone_container(self._pool, peers, name) if peers else None
 
-    async def _inspect_redacted(self, request: web.Request, place: ContainerLocation) -> web.Response:
+    async def _inspect_redacted(self, request: web.Request, location: ContainerLocation) -> web.Response:
         """Return the inspect document as a local response, so that it is redacted for the view role."""
-        return json_response(await self._pool.get(place, _rewrite_target(request, _INSPECT_ENDPOINT, place)))
+        return json_response(await self._pool.get(location, _rewrite_target(request, _INSPECT_ENDPOINT, location)))
 
     async def _forward(
-        self, request: web.Request, endpoint: str, place: ContainerLocation, sentence: str
+        self, request: web.Request, endpoint: str, location: ContainerLocation, prefix: str
     ) -> web.StreamResponse:
         """Relay the request and its response.
 
-        Raises NotFound or Unavailable if the node cannot serve it. The error starts with `sentence`, which says where the
+        Raises NotFound or Unavailable if the node cannot serve it. The error starts with `prefix`, which says where the
         container is.
         """
         client: HijackedConnection | None = None
         try:
-            async with self._pool.connect(place) as stream, abort_on_disconnect(request.get_extra_info("socket")):
-                await _send_request(request, _build_request_head(request, endpoint, place), stream)
-                answer, is_whole = await _read_response_start(stream, endpoint, place.host)
+            async with self._pool.connect(location) as stream, abort_on_disconnect(request.get_extra_info("socket")):
+                await _send_request(request, _build_request_head(request, endpoint, location), stream)
+                response, is_complete = await _read_response_start(stream, endpoint, location.host)
                 client = take_over_connection(request)
                 if endpoint == _EXEC_ENDPOINT:
-                    self._cache_exec_location(answer, place)
-                asker = _HijackedClient(client, two_ways=has_route_flag(endpoint, DUPLEX))
-                if answer:
-                    await asker.send(answer)
-                if not is_whole:
-                    await relay_streams(asker, stream)
+                    self._cache_exec_location(response, location)
+                downstream = _HijackedClient(client, two_ways=has_route_flag(endpoint, DUPLEX))
+                if response:
+                    await downstream.send(response)
+                if not is_complete:
+                    await relay_streams(downstream, stream)
         except TunnelNotServed as error:
-            why = f", because {error.message}" if place.address else ""
-            raise NotFound(f"{sentence}: ask there{why}", ("container", place.container_id)) from None
+            reason = f", because {error.message}" if location.address else ""
+            raise NotFound(f"{prefix}: ask there{reason}", ("container", location.container_id)) from None
         except Unavailable as error:
-            raise Unavailable(f"{sentence}: ask there, because {error.message}") from None
+            raise Unavailable(f"{prefix}: ask there, because {error.message}") from None
         except ConnectionError as error:
             if client is None:
-                raise Unavailable(f"{sentence}, and the connection to it has ended ({error}): try again") from None
+                raise Unavailable(f"{prefix}, and the connection to it has ended ({error}): try again") from None
         return client
 
-    def _cache_exec_location(self, answer: bytes, place: ContainerLocation) -> None:
+    def _cache_exec_location(self, response: bytes, location: ContainerLocation) -> None:
         """Cache the location of the new exec named in an exec create response."""
-        if made := _EXEC_ID_PATTERN.search(answer):
-            self._exec_locations[made[1].decode()] = _cache_entry(place, EXEC_CACHE_TTL)
+        if match := _EXEC_ID_PATTERN.search(response):
+            self._exec_locations[match[1].decode()] = _cache_entry(location, EXEC_CACHE_TTL)
             if len(self._exec_locations) > MAX_CACHED_EXECS:
                 self._exec_locations.popitem(last=False)
 
@@ -167,15 +169,15 @@ async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -
     """Return the start of the response and whether it is complete. Raises TunnelNotServed."""
     if has_route_flag(endpoint, DUPLEX):
         return b"", False  # the client may send before it receives anything
-    answer = await stream.read()
-    is_missing = answer.startswith(b"HTTP/1.1 404")
+    response = await stream.read()
+    is_missing = response.startswith(b"HTTP/1.1 404")
     if not (is_missing or endpoint == _EXEC_ENDPOINT):
-        return answer, not answer
-    while piece := await stream.read():
-        answer += piece
-    if is_missing and _UNKNOWN_ENDPOINT_BODY in answer:
+        return response, not response
+    while chunk := await stream.read():
+        response += chunk
+    if is_missing and _UNKNOWN_ENDPOINT_BODY in response:
         raise TunnelNotServed(f"node {host} is of an earlier release")
-    return answer, True
+    return response, True
 
 
 class _HijackedClient:
@@ -205,18 +207,18 @@ class _HijackedClient:
         await asyncio.Event().wait()  # abort_on_disconnect() already watches the socket
 
 
-def _rewrite_target(request: web.Request, endpoint: str, place: ContainerLocation) -> str:
+def _rewrite_target(request: web.Request, endpoint: str, location: ContainerLocation) -> str:
     parts = request.rel_url.raw_path.split("/")
     if "/containers/{id}" in endpoint:
-        parts[parts.index("containers") + 1] = place.container_id
+        parts[parts.index("containers") + 1] = location.container_id
     return "/".join(parts) + (f"?{request.rel_url.raw_query_string}" if request.rel_url.raw_query_string else "")
 
 
-def _build_request_head(request: web.Request, endpoint: str, place: ContainerLocation) -> bytes:
+def _build_request_head(request: web.Request, endpoint: str, location: ContainerLocation) -> bytes:
     """Return the client's request line and headers, with the container name, connection headers and credentials replaced."""
     upgrade = "upgrade" in request.headers.get("Connection", "").lower()
     lines = [
-        f"{request.method} {_rewrite_target(request, endpoint, place)} HTTP/1.1".encode(),
+        f"{request.method} {_rewrite_target(request, endpoint, location)} HTTP/1.1".encode(),
         b"Connection: " + (b"Upgrade" if upgrade else b"close"),
     ]
     lines += [
@@ -236,8 +238,8 @@ async def _send_request(request: web.Request, head: bytes, stream: TunnelStream)
         await stream.send(head + b"Content-Length: %d\r\n\r\n" % len(data) + data)
         return
     await stream.send(head + b"Transfer-Encoding: chunked\r\n\r\n")
-    async for piece in request.content.iter_chunked(CHUNK_SIZE):
+    async for chunk in request.content.iter_chunked(CHUNK_SIZE):
         with suppress(ConnectionError):
-            await stream.send(b"%x\r\n" % len(piece) + piece + b"\r\n")
+            await stream.send(b"%x\r\n" % len(chunk) + chunk + b"\r\n")
     with suppress(ConnectionError):
         await stream.send(b"0\r\n\r\n")

@@ -57,79 +57,87 @@ class BackupRouter:
         self._pool = pool
         self._local_node_id = own
 
-    def back_up(self, asked: BackupRequest) -> ProgressMessages:
-        return self._dispatch(asked, "backup", self._local.back_up, asked.volume, strict=True)
+    def back_up(self, request: BackupRequest) -> ProgressMessages:
+        return self._dispatch(request, "backup", self._local.back_up, request.volume, strict=True)
 
-    async def restore(self, asked: RestoreRequest) -> ProgressMessages:
+    async def restore(self, request: RestoreRequest) -> ProgressMessages:
         """Restore a volume and report it to the manager. If the volume's primary was lost, the restoring node becomes the primary."""
-        name = asked.to or asked.volume
-        place, asked = await self._choose_node(asked, asked.volume, restored=name)
+        name = request.to or request.volume
+        node, request = await self._choose_node(request, request.volume, restored=name)
         async with aclosing(
-            self._run_remotely(place, "restore", asked) if place else self._local.restore(asked)
+            self._run_remotely(node, "restore", request) if node else self._local.restore(request)
         ) as messages:
             async for message in messages:
                 yield message
         if self._manager.has_local_manager:
-            node_id = place.node_id if place else self._local_node_id()
+            node_id = node.node_id if node else self._local_node_id()
             await self._manager.call("POST", RESTORED_VOLUME_PATH, RestoredVolume(volume=name, node_id=node_id))
 
-    def check(self, asked: CheckRequest) -> ProgressMessages:
-        return self._dispatch(asked, "check", self._local.check, "")
+    def check(self, request: CheckRequest) -> ProgressMessages:
+        return self._dispatch(request, "check", self._local.check, "")
 
-    async def snapshots(self, asked: SnapshotsRequest) -> Any:
-        place, asked = await self._choose_node(asked, asked.volume if asked.target.startswith("/") else "")
-        if place is None:
-            return await self._local.snapshots(asked)
-        async with aclosing(post_to_node(self._pool, place, f"{VOLUMES_PATH}/snapshots", asked)) as lines:
+    async def snapshots(self, request: SnapshotsRequest) -> Any:
+        node, request = await self._choose_node(request, request.volume if request.target.startswith("/") else "")
+        if node is None:
+            return await self._local.snapshots(request)
+        async with aclosing(post_to_node(self._pool, node, f"{VOLUMES_PATH}/snapshots", request)) as lines:
             return msgspec.json.decode(b"".join([line async for line in lines]))
 
     async def _dispatch(
-        self, asked: R, what: str, here: Callable[[R], ProgressMessages], volume: str, *, strict: bool = False
+        self,
+        request: R,
+        operation: str,
+        run_local: Callable[[R], ProgressMessages],
+        volume: str,
+        *,
+        strict: bool = False,
     ) -> ProgressMessages:
-        place, asked = await self._choose_node(asked, volume, strict=strict)
-        async with aclosing(self._run_remotely(place, what, asked) if place else here(asked)) as messages:
+        node, request = await self._choose_node(request, volume, strict=strict)
+        async with aclosing(self._run_remotely(node, operation, request) if node else run_local(request)) as messages:
             async for message in messages:
                 yield message
 
     async def _run_remotely(
-        self, place: NodeLocation, what: str, asked: BackupRequestBase
+        self, node: NodeLocation, operation: str, request: BackupRequestBase
     ) -> AsyncGenerator[dict[str, Any], None]:
-        async with aclosing(post_to_node(self._pool, place, f"{VOLUMES_PATH}/{what}", asked)) as lines:
+        async with aclosing(post_to_node(self._pool, node, f"{VOLUMES_PATH}/{operation}", request)) as lines:
             async for line in lines:
                 yield msgspec.json.decode(line, type=dict[str, Any])
 
     async def _choose_node(
-        self, asked: R, volume: str, *, strict: bool = False, restored: str = ""
+        self, request: R, volume: str, *, strict: bool = False, restored: str = ""
     ) -> tuple[NodeLocation | None, R]:
         """Return the node to run on (None for this one) and the request with the target's credentials. Raises NotFound, Conflict."""
-        if asked.on:
+        if request.on:
             self._manager.require_local_manager()
         elif not self._manager.has_local_manager:
-            return None, asked
-        work = BackupSiteRequest(volume=volume, node=asked.on, target=asked.target, strict=strict, restored=restored)
+            return None, request
+        lookup = BackupSiteRequest(
+            volume=volume, node=request.on, target=request.target, strict=strict, restored=restored
+        )
         try:
             site = msgspec.json.decode(
-                await self._manager.call("POST", BACKUP_SITE_PATH, work, wait=False), type=BackupSite
+                await self._manager.call("POST", BACKUP_SITE_PATH, lookup, wait=False), type=BackupSite
             )
         except Unavailable:
-            if asked.on:
+            if request.on:
                 raise
-            return None, asked
+            return None, request
         if site.target is not None:
-            asked = replace(asked, target=site.target.name, account=site.target)
+            request = replace(request, target=site.target.name, account=site.target)
         if site.place is None or site.place.node_id == self._local_node_id():
-            return None, asked
-        return site.place, asked if asked.account else self._attach_credentials(asked, site.place)
+            return None, request
+        return site.place, request if request.account else self._attach_credentials(request, site.place)
 
-    def _attach_credentials(self, asked: R, place: NodeLocation) -> R:
+    def _attach_credentials(self, request: R, node: NodeLocation) -> R:
         """Attach the credentials of a target that only this node knows."""
-        target = self._targets.find(asked.target)
-        if not (asked.key or target.key):
+        target = self._targets.find(request.target)
+        if not (request.key or target.key):
             raise InvalidArgument(
-                f"node {place.host} does the work, and does not know the key of {asked.target}: give the place a name by "
-                f"`shoal volume target add NAME {asked.target}`, and use that"
+                f"node {node.host} does the work, and does not know the key of {request.target}: give the place a name by "
+                f"`shoal volume target add NAME {request.target}`, and use that"
             )
-        return replace(asked, account=target)
+        return replace(request, account=target)
 
 
 class PeerBackupHandler(LocalBackupExecutor):
@@ -139,19 +147,19 @@ class PeerBackupHandler(LocalBackupExecutor):
         super().__init__(backups)
         self._engine = engine
 
-    def back_up(self, asked: BackupRequest) -> ProgressMessages:
-        if not self._is_accessible(asked.volume):
-            raise Forbidden(f"volume {asked.volume} is of no service: it is saved on its own node only")
-        return super().back_up(_require_credentials(asked))
+    def back_up(self, request: BackupRequest) -> ProgressMessages:
+        if not self._is_accessible(request.volume):
+            raise Forbidden(f"volume {request.volume} is of no service: it is saved on its own node only")
+        return super().back_up(_require_credentials(request))
 
-    def restore(self, asked: RestoreRequest) -> ProgressMessages:
-        return super().restore(_require_credentials(asked))
+    def restore(self, request: RestoreRequest) -> ProgressMessages:
+        return super().restore(_require_credentials(request))
 
-    def check(self, asked: CheckRequest) -> ProgressMessages:
-        return super().check(_require_credentials(asked))
+    def check(self, request: CheckRequest) -> ProgressMessages:
+        return super().check(_require_credentials(request))
 
-    async def snapshots(self, asked: SnapshotsRequest) -> Any:
-        return await super().snapshots(_require_credentials(asked))
+    async def snapshots(self, request: SnapshotsRequest) -> Any:
+        return await super().snapshots(_require_credentials(request))
 
     def _is_accessible(self, name: str) -> bool:
         if self._engine.settings.managers_reach == "all" or STACK_LABEL in (
@@ -159,11 +167,11 @@ class PeerBackupHandler(LocalBackupExecutor):
         ):
             return True
         tasks = (container for container in self._engine.containers.list() if TASK_LABEL in container.labels)
-        return any(point.name == name for container in tasks for point in container.record.mounts)
+        return any(mount.name == name for container in tasks for mount in container.record.mounts)
 
 
-def _require_credentials(asked: R) -> R:
+def _require_credentials(request: R) -> R:
     """Reject a request without credentials, because this node's own targets are reserved for its own users."""
-    if asked.account is None:
+    if request.account is None:
         raise Forbidden("a target's account is missing: it comes from the node that was asked")
-    return asked
+    return request

@@ -16,7 +16,7 @@ from worker.images.p2p.peers import NOT_FOUND_MESSAGE
 
 
 async def post_to_node(
-    pool: TunnelPool, place: NodeLocation, path: str, body: msgspec.Struct
+    pool: TunnelPool, node: NodeLocation, path: str, body: msgspec.Struct
 ) -> AsyncGenerator[bytes, None]:
     """POST `body` as JSON and yield the response lines. Raises the node's error, TunnelNotServed or Unavailable."""
     data = msgspec.json.encode(body)
@@ -28,43 +28,43 @@ async def post_to_node(
         *(f"{name}: {text}" for name, text in caller.caller_headers().items()),
     ]
     try:
-        async with pool.connect(place) as stream:
+        async with pool.connect(node) as stream:
             await stream.send("\r\n".join([*lines, "", ""]).encode() + data)
             status, rest = await _read_response_head(stream)
-            async with aclosing(_read_lines(stream, rest)) as answer:
+            async with aclosing(_read_lines(stream, rest)) as response:
                 if status != 200:
-                    raise _error_from_response(status, b"\n".join([line async for line in answer]), place)
-                async for line in answer:
+                    raise _error_from_response(status, b"\n".join([line async for line in response]), node)
+                async for line in response:
                     yield line
     except ConnectionError as error:
-        raise Unavailable(f"the connection to node {place.host} has ended ({error}): try again") from None
+        raise Unavailable(f"the connection to node {node.host} has ended ({error}): try again") from None
 
 
 async def _read_response_head(stream: TunnelStream) -> tuple[int, bytes]:
     """Read the response headers. Return the status and the body bytes received so far."""
     data = b""
     while b"\r\n\r\n" not in data:
-        if not (piece := await stream.read()):
+        if not (chunk := await stream.read()):
             raise ConnectionResetError("its answer was cut short")
-        data += piece
+        data += chunk
     head, _, rest = data.partition(b"\r\n\r\n")
     return int(head.split()[1]), rest
 
 
 async def _read_lines(stream: TunnelStream, rest: bytes) -> AsyncGenerator[bytes, None]:
-    while piece := await stream.read():
-        *whole, rest = (rest + piece).split(b"\n")
-        for line in whole:
+    while chunk := await stream.read():
+        *lines, rest = (rest + chunk).split(b"\n")
+        for line in lines:
             yield line
     if rest:
         yield rest
 
 
-def _error_from_response(status: int, body: bytes, place: NodeLocation) -> Exception:
+def _error_from_response(status: int, body: bytes, node: NodeLocation) -> Exception:
     try:
         message = str(msgspec.json.decode(body)["message"])
     except (ValueError, KeyError, TypeError):
         message = f"status {status}"
     if status == 404 and message == NOT_FOUND_MESSAGE:
-        return TunnelNotServed(f"node {place.host} is of an earlier release: upgrade it first", ("node", place.node_id))
-    return error_from_status(status, f"node {place.host}: {message}")
+        return TunnelNotServed(f"node {node.host} is of an earlier release: upgrade it first", ("node", node.node_id))
+    return error_from_status(status, f"node {node.host}: {message}")

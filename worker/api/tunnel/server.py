@@ -37,33 +37,33 @@ class TunnelServer:
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[LocalStream]:
         loop = asyncio.get_running_loop()
-        here, there = socket.socketpair()
+        client_sock, server_sock = socket.socketpair()
         try:
-            await loop.connect_accepted_socket(self._runner.server, there)  # type: ignore[arg-type]
+            await loop.connect_accepted_socket(self._runner.server, server_sock)  # type: ignore[arg-type]
         except BaseException:
-            here.close()
-            there.close()
+            client_sock.close()
+            server_sock.close()
             raise
-        stream = LocalStream(*await asyncio.open_unix_connection(sock=here, limit=CHUNK_SIZE))
+        stream = LocalStream(*await asyncio.open_unix_connection(sock=client_sock, limit=CHUNK_SIZE))
         try:
             yield stream
         finally:
             stream.close()
 
     async def serve(self, request: web.Request) -> web.StreamResponse:
-        carrier = web.WebSocketResponse(compress=False, max_msg_size=2 * CHUNK_SIZE, timeout=1.0)
-        await carrier.prepare(request)
+        websocket = web.WebSocketResponse(compress=False, max_msg_size=2 * CHUNK_SIZE, timeout=1.0)
+        await websocket.prepare(request)
         if (connection := request.get_extra_info("socket")) is not None:
             enable_keepalive(connection)
         with suppress(ConnectionError):
             async with abort_on_disconnect(connection):
-                while first := await WebSocketStream(carrier).read():
-                    asker = WebSocketStream(carrier, first)
+                while first := await WebSocketStream(websocket).read():
+                    client = WebSocketStream(websocket, first)
                     async with self.connect() as server:
-                        await relay_streams(asker, server)
-                    await asker.finish()
-        await carrier.close()
-        return carrier
+                        await relay_streams(client, server)
+                    await client.finish()
+        await websocket.close()
+        return websocket
 
 
 @asynccontextmanager
@@ -83,15 +83,15 @@ async def run_tunnel_server(
             and isinstance(response, web.Response)
             and response.status == 200
         ):
-            found = msgspec.json.decode(response.text or "[]")
-            return json_response([container for container in found if TASK_LABEL in container["Labels"]])
+            containers = msgspec.json.decode(response.text or "[]")
+            return json_response([container for container in containers if TASK_LABEL in container["Labels"]])
         return response
 
-    everything = engine.settings.managers_reach == "all"
+    unrestricted = engine.settings.managers_reach == "all"
     app = create_api_app(
         [route for route in routes if has_route_flag(f"{route.method} {route.path}", TUNNEL)], audit=audit
     )
-    app.middlewares.append(_adopt_caller if everything else restrict_to_tasks)
+    app.middlewares.append(_adopt_caller if unrestricted else restrict_to_tasks)
     runner = create_api_runner(app)
     await runner.setup()
     try:
@@ -109,7 +109,7 @@ async def _adopt_caller(request: web.Request, handler: Handler) -> web.StreamRes
 def _check_task_container(engine: Engine, request: web.Request, name: str) -> None:
     """Raise Forbidden unless the container or exec belongs to a task, or NotFound if it does not exist."""
     resource = request.match_info.route.resource
-    of_exec = resource is not None and "/exec/{id}" in resource.canonical
-    container = engine.execs.get(name).container if of_exec else engine.containers.get(name)
+    is_exec = resource is not None and "/exec/{id}" in resource.canonical
+    container = engine.execs.get(name).container if is_exec else engine.containers.get(name)
     if TASK_LABEL not in container.labels:
         raise Forbidden(f"container {name} is of no task: it is reached on its own node only", ("container", name))

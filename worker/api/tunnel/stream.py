@@ -97,17 +97,17 @@ class WebSocketStream:
 
 async def relay_streams(client: ClientStream, server: TunnelStream) -> None:
     """Copy bytes in both directions until the server's EOF. Raises ConnectionError if either side disconnects first."""
-    lost: ConnectionError | None = None
+    failure: ConnectionError | None = None
     try:
         async with asyncio.TaskGroup() as group:
-            sending = group.create_task(_forward_input(client, server))
+            input_task = group.create_task(_forward_input(client, server))
             while data := await server.read():
                 await client.send(data)
-            sending.cancel()
+            input_task.cancel()
     except* ConnectionError as errors:
-        lost = ConnectionResetError(str(errors.exceptions[0]))
-    if lost is not None:  # raised here, because except* would wrap it in a group again
-        raise lost
+        failure = ConnectionResetError(str(errors.exceptions[0]))
+    if failure is not None:  # raised here, because except* would wrap it in a group again
+        raise failure
 
 
 async def _forward_input(client: ClientStream, server: TunnelStream) -> None:
@@ -126,23 +126,23 @@ async def abort_on_disconnect(connection: socket.socket | None) -> AsyncIterator
     if connection is None or connection.fileno() < 0:
         raise ConnectionResetError("the connection is closed")
     loop = asyncio.get_running_loop()
-    limit = asyncio.timeout(None)
+    scope = asyncio.timeout(None)
     timer: asyncio.TimerHandle
 
     def check_liveness() -> None:
         nonlocal timer
         if is_peer_unresponsive(connection):
-            limit.reschedule(loop.time())
+            scope.reschedule(loop.time())
         else:
             timer = loop.call_later(LIVENESS_POLL_INTERVAL, check_liveness)
 
     timer = loop.call_later(LIVENESS_POLL_INTERVAL, check_liveness)
     try:
-        async with limit:
-            with watch_hangup(connection.fileno(), lambda: limit.reschedule(loop.time())):
+        async with scope:
+            with watch_hangup(connection.fileno(), lambda: scope.reschedule(loop.time())):
                 yield
     except TimeoutError:
-        if not limit.expired():
+        if not scope.expired():
             raise
         raise ConnectionResetError("the other side went away") from None
     finally:

@@ -61,29 +61,29 @@ class ClusterUsage:
         return await http.stream_response(request, self._usage_lines(), "application/x-ndjson")
 
     async def _usage_lines(self) -> AsyncGenerator[bytes, None]:
-        own = UsageScopeFilter(self._manager.get)
+        scope = UsageScopeFilter(self._manager.get)
         while True:
             async with self._sample_lock:
                 if time.monotonic() >= self._next_sample_at:
                     await self._refresh_samples()
-                before, present = self._previous, self._current
-            yield encode_usage_line(before, await own.filter_samples(present))
+                previous, current = self._previous, self._current
+            yield encode_usage_line(previous, await scope.filter_samples(current))
             await asyncio.sleep(self._next_sample_at - time.monotonic())
 
     async def _refresh_samples(self) -> None:
         """Sample all nodes on behalf of all subscribers. A previous sample that is long overdue is discarded."""
-        before = self._current if time.monotonic() < self._next_sample_at + SAMPLE_INTERVAL else {}
-        found = await self._sample_all_nodes()
-        self._previous, self._current = before, found
-        self._next_sample_at = time.monotonic() + (SAMPLE_INTERVAL if before else _INITIAL_SAMPLE_INTERVAL)
+        previous = self._current if time.monotonic() < self._next_sample_at + SAMPLE_INTERVAL else {}
+        samples = await self._sample_all_nodes()
+        self._previous, self._current = previous, samples
+        self._next_sample_at = time.monotonic() + (SAMPLE_INTERVAL if previous else _INITIAL_SAMPLE_INTERVAL)
 
     async def _sample_all_nodes(self) -> NodeSamples:
-        places = msgspec.json.decode(await self._manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
-        found = {}
-        for place, told in await self._pool.get_all(places, NODE_USAGE_PATH, SAMPLE_INTERVAL / 2):
+        nodes = msgspec.json.decode(await self._manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
+        samples = {}
+        for node, result in await self._pool.get_all(nodes, NODE_USAGE_PATH, SAMPLE_INTERVAL / 2):
             with suppress(msgspec.ValidationError):  # the node did not respond, or runs another release
-                found[place.node_id] = msgspec.convert(told, UsageSample)
-        return found
+                samples[node.node_id] = msgspec.convert(result, UsageSample)
+        return samples
 
 
 class UsageScopeFilter:
@@ -100,27 +100,29 @@ class UsageScopeFilter:
     async def filter_samples(self, samples: NodeSamples) -> NodeSamples:
         if caller.current().role != DEPLOY:
             return samples
-        tasks = await self._get_visible("/tasks", {id for one in samples.values() for id in one.tasks})
-        services = await self._get_visible("/services", {name for one in samples.values() for name in one.web})
+        tasks = await self._get_visible("/tasks", {id for sample in samples.values() for id in sample.tasks})
+        services = await self._get_visible("/services", {name for sample in samples.values() for name in sample.web})
         return {
-            id: replace(one, tasks=_select_keys(one.tasks, tasks), web=_select_keys(one.web, services))
-            for id, one in samples.items()
+            id: replace(sample, tasks=_select_keys(sample.tasks, tasks), web=_select_keys(sample.web, services))
+            for id, sample in samples.items()
         }
 
-    async def _get_visible(self, path: str, there: set[str]) -> set[str]:
-        """Return the IDs and names at `path` that the caller can see, querying the manager if `there` has new entries."""
-        if not there <= self._checked_keys.get(path, set()):
-            found = await self._query_manager(path, [])
-            self._visible_keys[path] = {name for one in found for name in (one["ID"], one.get("Spec", {}).get("Name"))}
-            self._checked_keys[path] = there
+    async def _get_visible(self, path: str, keys: set[str]) -> set[str]:
+        """Return the IDs and names at `path` that the caller can see, querying the manager if `keys` has new entries."""
+        if not keys <= self._checked_keys.get(path, set()):
+            items = await self._query_manager(path, [])
+            self._visible_keys[path] = {
+                name for item in items for name in (item["ID"], item.get("Spec", {}).get("Name"))
+            }
+            self._checked_keys[path] = keys
         return self._visible_keys.get(path, set())
 
 
-def _select_keys(counted: Mapping[str, T], own: Collection[str]) -> dict[str, T]:
-    return {name: one for name, one in counted.items() if name in own}
+def _select_keys(values: Mapping[str, T], keys: Collection[str]) -> dict[str, T]:
+    return {name: value for name, value in values.items() if name in keys}
 
 
-def encode_usage_line(before: NodeSamples, now: NodeSamples) -> bytes:
+def encode_usage_line(previous: NodeSamples, current: NodeSamples) -> bytes:
     """Encode one JSON line of usage for the nodes and tasks present in both samples.
 
     Values are CPUs in use, bytes of memory, and network and disk bytes per second. `disks` has used and free bytes, and `web` has
@@ -128,29 +130,29 @@ def encode_usage_line(before: NodeSamples, now: NodeSamples) -> bytes:
     """
     nodes, tasks = {}, {}
     web: defaultdict[str, list[HttpStats]] = defaultdict(list)
-    disks = {id: present.disk for id, present in now.items() if present.disk}
-    for id, present in now.items():
-        if (last := before.get(id)) is None or (seconds := present.at - last.at) <= 0:
+    disks = {id: sample.disk for id, sample in current.items() if sample.disk}
+    for id, sample in current.items():
+        if (last := previous.get(id)) is None or (seconds := sample.at - last.at) <= 0:
             continue
-        nodes[id] = _usage_rates(last.node, present.node, seconds)[:2]
-        for task, counted in present.tasks.items():
+        nodes[id] = _usage_rates(last.node, sample.node, seconds)[:2]
+        for task, counters in sample.tasks.items():
             if task in last.tasks:
-                tasks[task] = _usage_rates(last.tasks[task], counted, seconds)
-        for service, answers in present.web.items():
+                tasks[task] = _usage_rates(last.tasks[task], counters, seconds)
+        for service, stats in sample.web.items():
             if service in last.web:
-                web[service].append(http_rates(last.web[service], answers, seconds))
-    told = {"at": int(time.time()), "tasks": tasks, "nodes": nodes, "disks": disks}
+                web[service].append(http_rates(last.web[service], stats, seconds))
+    usage = {"at": int(time.time()), "tasks": tasks, "nodes": nodes, "disks": disks}
     return (
-        msgspec.json.encode({**told, "web": {service: merge_http_stats(found) for service, found in web.items()}})
+        msgspec.json.encode({**usage, "web": {service: merge_http_stats(rates) for service, rates in web.items()}})
         + b"\n"
     )
 
 
-def _usage_rates(before: UsageCounters, now: UsageCounters, seconds: float) -> tuple[float, int, int, int]:
+def _usage_rates(previous: UsageCounters, current: UsageCounters, seconds: float) -> tuple[float, int, int, int]:
     """Return (CPUs, memory bytes, network bytes/s, disk bytes/s). Rates are clamped at 0, because a restart resets the counters."""
     return (
-        round(max(now.cpu - before.cpu, 0) / seconds / 1e9, 3),
-        now.memory,
-        int(max(now.network - before.network, 0) / seconds),
-        int(max(now.disk - before.disk, 0) / seconds),
+        round(max(current.cpu - previous.cpu, 0) / seconds / 1e9, 3),
+        current.memory,
+        int(max(current.network - previous.network, 0) / seconds),
+        int(max(current.disk - previous.disk, 0) / seconds),
     )

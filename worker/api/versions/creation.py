@@ -17,18 +17,18 @@ from worker.runtime.cgroups import cgroup_hierarchies
 
 def upgrade_host_config(request: web.Request, host: HostConfig) -> HostConfig:
     """Apply the defaults and semantics of the client's API version to a host config."""
-    asked = request_version(request)
-    if asked < (1, 25):  # these clients remove the container and fail if it is missing
+    version = request_version(request)
+    if version < (1, 25):  # these clients remove the container and fail if it is missing
         host = replace(host, auto_remove=False)
-    if asked < (1, 40):
+    if version < (1, 40):
         host = replace(host, ipc_mode=host.ipc_mode or "shareable")
-    if asked < (1, 41) and cgroup_hierarchies().version == 1:
+    if version < (1, 41) and cgroup_hierarchies().version == 1:
         host = replace(host, cgroupns_mode=host.cgroupns_mode or "host")
-    if asked < (1, 42):
+    if version < (1, 42):
         host = replace(host, console_size=[0, 0], mounts=[_drop_unrelated_options(mount) for mount in host.mounts])
-    if asked < (1, 53):  # a port without bindings was published on a random port
+    if version < (1, 53):  # a port without bindings was published on a random port
         host = replace(
-            host, port_bindings={port: found or [PortBinding()] for port, found in host.port_bindings.items()}
+            host, port_bindings={port: bindings or [PortBinding()] for port, bindings in host.port_bindings.items()}
         )
     return host
 
@@ -40,9 +40,9 @@ def check_version_support(request: web.Request, host: HostConfig, networking: Ne
         raise InvalidArgument(
             f"Container cannot be created with multiple network endpoints: {names}: that needs API v1.44 or newer"
         )
-    for minor, what in (found for mount in host.mounts for found in _versioned_mount_options(mount)):
+    for minor, feature in (option for mount in host.mounts for option in _versioned_mount_options(mount)):
         if request_version(request) < (1, minor):
-            raise InvalidArgument(f"{what} needs API v1.{minor} or newer")
+            raise InvalidArgument(f"{feature} needs API v1.{minor} or newer")
 
 
 def _versioned_mount_options(mount: Mount) -> Iterator[tuple[int, str]]:
@@ -56,17 +56,17 @@ def _versioned_mount_options(mount: Mount) -> Iterator[tuple[int, str]]:
 
 
 def apply_top_level_runtime(
-    host: HostConfig, beside: str | None, known: Collection[str]
+    host: HostConfig, runtime: str | None, available: Collection[str]
 ) -> tuple[HostConfig, list[str]]:
     """Apply a runtime given at the top level of the request, and return the host config and warnings.
 
-    Docker ignores that field, so a runtime that is not in `known` only causes a warning.
+    Docker ignores that field, so a runtime that is not in `available` only causes a warning.
     """
-    if not beside or host.runtime:
+    if not runtime or host.runtime:
         return host, []
-    if beside not in known:
-        return host, [f"runtime {beside!r} is ignored: this node has {', '.join(known)}"]
-    return replace(host, runtime=beside), []
+    if runtime not in available:
+        return host, [f"runtime {runtime!r} is ignored: this node has {', '.join(available)}"]
+    return replace(host, runtime=runtime), []
 
 
 def is_read_only_non_recursive(request: web.Request) -> bool:
@@ -74,12 +74,12 @@ def is_read_only_non_recursive(request: web.Request) -> bool:
     return request_version(request) < (1, 44)
 
 
-def upgrade_update_request(request: web.Request, wanted: UpdateRequest) -> UpdateRequest:
+def upgrade_update_request(request: web.Request, update: UpdateRequest) -> UpdateRequest:
     """Drop the limits that the client's API version did not support."""
-    asked = request_version(request)
-    if asked < (1, 40):
-        wanted = replace(wanted, pids_limit=None)
-    return replace(wanted, **dict.fromkeys(PER_DEVICE_FIELDS)) if asked < (1, 55) else wanted
+    version = request_version(request)
+    if version < (1, 40):
+        update = replace(update, pids_limit=None)
+    return replace(update, **dict.fromkeys(PER_DEVICE_FIELDS)) if version < (1, 55) else update
 
 
 def _drop_unrelated_options(mount: Mount) -> Mount:

@@ -8,7 +8,7 @@ from common.errors import InvalidArgument
 
 ApiVersion = tuple[int, int]
 
-MAX_API_VERSION = "1.55"  # newest supported version
+MAX_API_VERSION = "1.55"
 MIN_API_VERSION = "1.24"
 API_VERSION_KEY: web.RequestKey[ApiVersion] = web.RequestKey("api-version", tuple)
 
@@ -26,15 +26,15 @@ _UNVERSIONED_BASELINE = (1, 51)  # unversioned requests still get this version's
 
 def check_version(text: str) -> ApiVersion:
     """Parse the version from a path prefix. Raises InvalidArgument if it is unsupported."""
-    asked = parse_version(text)
-    if asked < OLDEST_VERSION:
+    version = parse_version(text)
+    if version < OLDEST_VERSION:
         raise InvalidArgument(
             f"client version {text} is too old. Minimum supported API version is {MIN_API_VERSION}, "
             "please upgrade your client to a newer version"
         )
-    if asked > NEWEST_VERSION:
+    if version > NEWEST_VERSION:
         raise InvalidArgument(f"client version {text} is too new. Maximum supported API version is {MAX_API_VERSION}")
-    return asked
+    return version
 
 
 def request_version(request: web.Request) -> ApiVersion:
@@ -44,5 +44,5 @@ def request_version(request: web.Request) -> ApiVersion:
 
 def response_version_range(request: web.Request) -> tuple[ApiVersion, ApiVersion]:
     """Return the oldest and newest version whose fields the response includes. They are equal if the path names a version."""
-    asked = request.get(API_VERSION_KEY)
-    return (asked, asked) if asked else (_UNVERSIONED_BASELINE, NEWEST_VERSION)
+    version = request.get(API_VERSION_KEY)
+    return (version, version) if version else (_UNVERSIONED_BASELINE, NEWEST_VERSION)

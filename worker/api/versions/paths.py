@@ -30,13 +30,13 @@ class VersionPrefixResource(web.DynamicResource):
         self._router = router
 
     async def resolve(self, request: web.Request) -> tuple[web.UrlMappingMatchInfo | None, set[str]]:
-        found = _VERSIONED_PATH.fullmatch(request.rel_url.raw_path)
-        if found is None or _VERSIONED_PATH.fullmatch(found[2]):
+        parts = _VERSIONED_PATH.fullmatch(request.rel_url.raw_path)
+        if parts is None or _VERSIONED_PATH.fullmatch(parts[2]):
             return None, set()
-        alone = _RoutingRequest(request.method, URL.build(path=found[2], encoded=True))
-        match = await self._router.resolve(cast(web.Request, alone))
+        unversioned = _RoutingRequest(request.method, URL.build(path=parts[2], encoded=True))
+        match = await self._router.resolve(cast(web.Request, unversioned))
         if match.http_exception is not None:
-            refused = match.http_exception
-            return None, refused.allowed_methods if isinstance(refused, web.HTTPMethodNotAllowed) else set()
-        match[VERSION_MATCH_KEY] = found[1]
+            error = match.http_exception
+            return None, error.allowed_methods if isinstance(error, web.HTTPMethodNotAllowed) else set()
+        match[VERSION_MATCH_KEY] = parts[1]
         return match, set()

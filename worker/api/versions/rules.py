@@ -52,8 +52,8 @@ class DefaultsBefore:
 
     def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
         if oldest < self.version:
-            for found in _objects_at(value, _split_path(self.path)):
-                found |= {name: nothing for name, nothing in self.fields.items() if name not in found}
+            for target in _objects_at(value, _split_path(self.path)):
+                target |= {name: default for name, default in self.fields.items() if name not in target}
 
 
 @dataclass(frozen=True)
@@ -66,14 +66,14 @@ class TransformBefore:
 
     def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
         if newest < self.version:
-            for found in _objects_at(value, _split_path(self.path)):
-                self.change(found)
+            for target in _objects_at(value, _split_path(self.path)):
+                self.change(target)
 
 
 def _remove_fields(value: Any, paths: Iterable[str]) -> None:
     for path in paths:
-        *folders, name = _split_path(path)
-        for parent in _objects_at(value, folders):
+        *parents, name = _split_path(path)
+        for parent in _objects_at(value, parents):
             parent.pop(name, None)
 
 

@@ -39,11 +39,11 @@ async def _serve(name: str, handler: Handler, request: web.Request) -> web.Strea
     return response
 
 
-def adapt_response(name: str, request: web.Request, answer: Any) -> Any:
+def adapt_response(name: str, request: web.Request, response: Any) -> Any:
     """Adapt a response of the endpoint `name` to the client's version, in place."""
     for rule in RESPONSE_RULES[name]:
-        rule.apply(answer, *response_version_range(request))
-    return answer
+        rule.apply(response, *response_version_range(request))
+    return response
 
 
 def _add_default_filter(query: Query, name: str, value: str) -> None:

@@ -54,41 +54,41 @@ class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 def parse_frontend_attrs(attrs: Mapping[str, str], imports: Iterable[Typed] = ()) -> FrontendOptions:
     """Parse the frontend attributes and cache imports. Raises InvalidArgument, Unsupported."""
-    wishes = FrontendOptions(request=BuildRequest(dockerfile=""))
+    options = FrontendOptions(request=BuildRequest(dockerfile=""))
     for name, value in attrs.items():
-        wishes = _apply_attribute(wishes, name, value)
-    caches = (*wishes.request.cache_from, *_cache_refs(imports))
-    context = wishes.context
+        options = _apply_attribute(options, name, value)
+    caches = (*options.request.cache_from, *_cache_refs(imports))
+    context = options.context
     if context:
         _check_buildkit_arg(_KEEP_GIT_ARG, attrs.get(f"build-arg:{_KEEP_GIT_ARG}", ""))
     if context and "dockerfilekey" not in attrs:
-        wishes = replace(wishes, dockerfile_from="")
-    return replace(wishes, request=replace(wishes.request, cache_from=tuple(dict.fromkeys(caches))))
+        options = replace(options, dockerfile_from="")
+    return replace(options, request=replace(options.request, cache_from=tuple(dict.fromkeys(caches))))
 
 
-def _apply_attribute(wishes: FrontendOptions, name: str, value: str) -> FrontendOptions:
+def _apply_attribute(options: FrontendOptions, name: str, value: str) -> FrontendOptions:
     if name in _OPTION_FIELDS:
-        return replace(wishes, **{_OPTION_FIELDS[name]: value})
+        return replace(options, **{_OPTION_FIELDS[name]: value})
     if name in _REQUEST_PARSERS:
-        return replace(wishes, request=replace(wishes.request, **_REQUEST_PARSERS[name](value)))
+        return replace(options, request=replace(options.request, **_REQUEST_PARSERS[name](value)))
     kind, colon, key = name.partition(":")
     if kind == "build-arg" and key.startswith("BUILDKIT_"):
         if key != _KEEP_GIT_ARG:
             _check_buildkit_arg(key, value)
-        return wishes
+        return options
     if colon and kind in _MAP_FIELDS:
-        return replace(wishes, request=_with_map_entry(wishes.request, _MAP_FIELDS[kind], key, value))
+        return replace(options, request=_with_map_entry(options.request, _MAP_FIELDS[kind], key, value))
     if colon and kind == "context":
-        return replace(wishes, contexts=wishes.contexts | {key: value})
+        return replace(options, contexts=options.contexts | {key: value})
     if name == "ulimit":
-        resources = replace(wishes.request.resources, ulimits=_parse_ulimits(value))
-        return replace(wishes, request=replace(wishes.request, resources=resources))
+        resources = replace(options.request.resources, ulimits=_parse_ulimits(value))
+        return replace(options, request=replace(options.request, resources=resources))
     if name == "cgroup-parent":
-        resources = replace(wishes.request.resources, cgroup_parent=value)
-        return replace(wishes, request=replace(wishes.request, resources=resources))
+        resources = replace(options.request.resources, cgroup_parent=value)
+        return replace(options, request=replace(options.request, resources=resources))
     if not (name.startswith(_IGNORED_PREFIXES) or _can_ignore(name, value)):
         raise Unsupported(f"the build option {name!r} ({value!r}) is not supported by this engine's builder")
-    return wishes
+    return options
 
 
 _OPTION_FIELDS = {
@@ -112,15 +112,15 @@ def _with_map_entry(request: BuildRequest, field: str, key: str, value: str) -> 
 
 
 def _can_ignore(name: str, value: str) -> bool:
-    """Return whether the attribute can safely be ignored."""
+    """Return whether the attribute can safely be ignored. Raises Unsupported for an unsupported capability or call."""
     if name == "attest:provenance":
         return "inline-only=true" in value  # requested only if the exporter supports it
     if name in ("source", "cmdline"):
         check_syntax_directive(value)
         return True
     if name == "frontend.caps":
-        wanted = {cap.removesuffix("+forward") for cap in value.split(",")}
-        if unknown := wanted - _SUPPORTED_CAPS:
+        caps = {cap.removesuffix("+forward") for cap in value.split(",")}
+        if unknown := caps - _SUPPORTED_CAPS:
             raise Unsupported(
                 f"the client needs {', '.join(sorted(unknown))}, which this engine's builder does not have"
             )
@@ -169,10 +169,10 @@ def _parse_cache_from(value: str) -> dict[str, object]:
 
 def _parse_cache_imports(value: str) -> dict[str, object]:
     try:
-        found = msgspec.json.decode(value, type=list[dict[str, object]])
+        items = msgspec.json.decode(value, type=list[dict[str, object]])
         entries = [
-            Typed(type=str(one.get("Type", "")), attrs=msgspec.convert(one.get("Attrs") or {}, dict[str, str]))
-            for one in found
+            Typed(type=str(item.get("Type", "")), attrs=msgspec.convert(item.get("Attrs") or {}, dict[str, str]))
+            for item in items
         ]
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"the attribute 'cache-imports' is no list of caches: {error}") from None
@@ -213,8 +213,8 @@ def _parse_ulimits(value: str) -> list[Ulimit]:
     return limits
 
 
-def _parse_int(what: str, text: str) -> int:
+def _parse_int(label: str, text: str) -> int:
     try:
         return int(text)
     except ValueError:
-        raise InvalidArgument(f"{what!r} needs a whole number, not {text!r}") from None
+        raise InvalidArgument(f"{label!r} needs a whole number, not {text!r}") from None

@@ -109,16 +109,16 @@ class LLBBridgeService:
 
     async def _fetch(self, job: BuildJob, definition: Definition) -> str:
         """Fetch files that the client inspects before building, and return their ref. They are kept until the job ends."""
-        place = parse_definition(definition)
-        if place.address.startswith(IMAGE_SCHEME):
+        source = parse_definition(definition)
+        if source.address.startswith(IMAGE_SCHEME):
             raise Unsupported(LLB_UNSUPPORTED)
-        async with AsyncExitStack() as held, AsyncExitStack() as stack:
-            work = await held.enter_async_context(self._builder.workspace())
-            folder = await (await self._open_sources(job, work, stack)).fetch(place)
+        async with AsyncExitStack() as resources, AsyncExitStack() as stack:
+            workspace = await resources.enter_async_context(self._builder.workspace())
+            directory = await (await self._open_sources(job, workspace, stack)).fetch(source)
             if job.ended_at is None:
-                job.resources.push_async_exit(held.pop_all())
+                job.resources.push_async_exit(resources.pop_all())
         ref = f"files-{len(job.fetched_dirs)}"
-        job.fetched_dirs[ref] = folder
+        job.fetched_dirs[ref] = directory
         return ref
 
     async def _stat_file(self, headers: Headers, request: StatFileRequest) -> StatFileResponse:
@@ -126,13 +126,13 @@ class LLBBridgeService:
         return StatFileResponse(stat=await asyncio.to_thread(stat_file, tree, request.path))
 
     async def _read_file(self, headers: Headers, request: ReadFileRequest) -> ReadFileResponse:
-        tree, part = await self._find_tree(headers, request.ref), request.range or FileRange()
-        return ReadFileResponse(data=await asyncio.to_thread(read_file, tree, request.path, part.offset, part.length))
+        tree, span = await self._find_tree(headers, request.ref), request.range or FileRange()
+        return ReadFileResponse(data=await asyncio.to_thread(read_file, tree, request.path, span.offset, span.length))
 
     async def _find_tree(self, headers: Headers, ref: str) -> Path:
-        if (found := (await self._get_job(headers)).fetched_dirs.get(ref)) is None:
+        if (tree := (await self._get_job(headers)).fetched_dirs.get(ref)) is None:
             raise Unsupported("files can be read of repositories and downloads only")
-        return found
+        return tree
 
     async def _return(self, headers: Headers, request: ReturnRequest) -> Empty:
         """Handle the end of the client's frontend, which returns an image, nothing or an error."""
@@ -158,12 +158,12 @@ class LLBBridgeService:
         if frontend not in FRONTENDS:
             raise Unsupported(f"the frontend {frontend!r} is not supported: this engine's builder reads Dockerfiles")
         job.attrs = dict(attrs)
-        wishes = parse_frontend_attrs(attrs, imports)
+        options = parse_frontend_attrs(attrs, imports)
         try:
             async with AsyncExitStack() as stack:
-                work = await stack.enter_async_context(self._builder.workspace())
-                sources = await self._open_sources(job, work, stack)
-                request, context = await sources.load(wishes)
+                workspace = await stack.enter_async_context(self._builder.workspace())
+                sources = await self._open_sources(job, workspace, stack)
+                request, context = await sources.load(options)
                 request = replace(request, tags=job.tags)
                 image = await self._builder.build(request, context, job.progress, sources.session, sources.helpers)
         except ShoalError as error:
@@ -171,15 +171,17 @@ class LLBBridgeService:
         job.images.add(image)
         return image
 
-    async def _open_sources(self, job: BuildJob, folder: Path, stack: AsyncExitStack) -> SourceFetcher:
-        """Return a fetcher that downloads into `folder` and is valid until `stack` closes."""
+    async def _open_sources(self, job: BuildJob, directory: Path, stack: AsyncExitStack) -> SourceFetcher:
+        """Return a fetcher that downloads into `directory` and is valid until `stack` closes."""
         session = await self._sessions.get(job.request.session)
         helpers = await stack.enter_async_context(self._builder.helper_pool())
 
         async def persistent_dir(name: str) -> Path:
             return await stack.enter_async_context(self._builder.persistent_workspace(name))
 
-        return SourceFetcher(session, folder, persistent_dir, job.progress, helpers, shutil.disk_usage(folder).free)
+        return SourceFetcher(
+            session, directory, persistent_dir, job.progress, helpers, shutil.disk_usage(directory).free
+        )
 
 
 def _ping_response(worker: Worker) -> Pong:
@@ -190,7 +192,7 @@ def _ping_response(worker: Worker) -> Pong:
     )
 
 
-def _with_location(error: ShoalError, board: StatusBuffer) -> Exception:
+def _with_location(error: ShoalError, progress: StatusBuffer) -> Exception:
     """Attach the Dockerfile location to the error, if it is known."""
-    line = parse_error_line(error) or (board.failed_step.line if board.failed_step else 0)
-    return DockerfileStatusError(error, board.source, line) if board.source and line else error
+    line = parse_error_line(error) or (progress.failed_step.line if progress.failed_step else 0)
+    return DockerfileStatusError(error, progress.source, line) if progress.source and line else error

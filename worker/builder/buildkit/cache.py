@@ -27,39 +27,39 @@ class CacheService:
         }
 
     async def _disk_usage(self, _: Headers, request: DiskUsageRequest) -> DiskUsageResponse:
-        chosen = self._cache.filter_records(parse_cache_filters(request.filter))
-        return DiskUsageResponse(record=tuple(_usage_record(row) for row in chosen))
+        rows = self._cache.filter_records(parse_cache_filters(request.filter))
+        return DiskUsageResponse(record=tuple(_usage_record(row) for row in rows))
 
     async def _prune(self, _: Headers, request: PruneRequest) -> AsyncIterator[UsageRecord]:
         """Yield each removed record. Its size is 0 if an image still uses the layer."""
         filters = parse_cache_filters(request.filter, unused_for=request.keep_duration)
         rows = {row.id: row for row in self._cache.list_records()}
         keep = max(request.reserved_space, request.max_used_space)
-        done = await self._cache.prune(filters, every=request.all, keep=keep, free=request.min_free_space)
-        for id in done["CachesDeleted"] or ():
+        result = await self._cache.prune(filters, every=request.all, keep=keep, free=request.min_free_space)
+        for id in result["CachesDeleted"] or ():
             yield _usage_record(rows[id])
 
 
 def parse_cache_filters(texts: Sequence[str], unused_for: int = 0) -> Filters:
     """Convert BuildKit filters ("id~=abc,inuse") to engine filters. `unused_for` is in nanoseconds. Raises InvalidArgument."""
-    found: dict[str, list[str]] = {}
-    for text in (part for whole in texts for part in whole.split(",") if part):
-        name, sign, value = _split_filter(text)
-        if name not in CACHE_FILTERS or (name in _BOOLEAN_FILTERS) == bool(sign):
+    values: dict[str, list[str]] = {}
+    for text in (part for group in texts for part in group.split(",") if part):
+        name, operator, value = _split_filter(text)
+        if name not in CACHE_FILTERS or (name in _BOOLEAN_FILTERS) == bool(operator):
             raise InvalidArgument(
                 f"the cache filter {text!r} is not supported: name==value, id~=prefix, or one of {', '.join(_BOOLEAN_FILTERS)}"
             )
-        found.setdefault(name, []).append(value if sign else "true")
+        values.setdefault(name, []).append(value if operator else "true")
     if unused_for:
-        found["unused-for"] = [f"{unused_for // _SECOND}s"]
-    return Filters(found)
+        values["unused-for"] = [f"{unused_for // _SECOND}s"]
+    return Filters(values)
 
 
 def _split_filter(text: str) -> tuple[str, str, str]:
-    for sign in ("==", "~="):
-        name, found, value = text.partition(sign)
-        if found:
-            return name, sign, value
+    for operator in ("==", "~="):
+        name, separator, value = text.partition(operator)
+        if separator:
+            return name, operator, value
     return text, "", ""
 
 

@@ -19,9 +19,9 @@ class DockerfileStatusError(GrpcStatusError):
     """A build error with a Dockerfile location, which clients display as an excerpt."""
 
     def __init__(self, error: ShoalError, source: SourceInfo, line: int) -> None:
-        place = {"line": line}
+        position = {"line": line}
         info = {"filename": source.filename, "data": base64.b64encode(source.data).decode()}
-        detail = json.dumps({"info": info, "ranges": [{"start": place, "end": place}]}).encode()
+        detail = json.dumps({"info": info, "ranges": [{"start": position, "end": position}]}).encode()
         status = RpcStatus(code=UNKNOWN, message=error.message, details=(Any(type_url=_SOURCE_TYPE_URL, value=detail),))
         super().__init__(UNKNOWN, error.message, encode(status))
 
@@ -33,5 +33,5 @@ def to_grpc_error(error: ShoalError) -> GrpcStatusError:
 
 def parse_error_line(error: ShoalError) -> int:
     """Return the line number in a parse error's message, or 0."""
-    found = _LINE_PATTERN.search(error.message)
-    return int(found[1]) if found else 0
+    match = _LINE_PATTERN.search(error.message)
+    return int(match[1]) if match else 0

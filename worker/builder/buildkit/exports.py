@@ -19,22 +19,22 @@ class Export(msgspec.Struct, frozen=True, kw_only=True):
     tags: tuple[str, ...] = ()
 
 
-def parse_exporters(wanted: Sequence[Typed]) -> tuple[Export, ...]:
+def parse_exporters(exporters: Sequence[Typed]) -> tuple[Export, ...]:
     """Parse the exporters. Raises Unsupported for an unknown type."""
-    return tuple(_parse_exporter(one) for one in wanted)
+    return tuple(_parse_exporter(exporter) for exporter in exporters)
 
 
-def _parse_exporter(wanted: Typed) -> Export:
+def _parse_exporter(exporter: Typed) -> Export:
     """Parse one exporter, using only its "name" attribute.
 
     Clients add attributes for other engines' exporters, which Docker also ignores. With `push`, the client itself requests the
     push.
     """
-    if wanted.type not in _EXPORTER_TYPES:
+    if exporter.type not in _EXPORTER_TYPES:
         raise Unsupported(
-            f"an output of type {wanted.type!r} is not supported: an image here, or its files (tar, local)"
+            f"an output of type {exporter.type!r} is not supported: an image here, or its files (tar, local)"
         )
-    return Export(kind=wanted.type, tags=tuple(tag for tag in wanted.attrs.get("name", "").split(",") if tag))
+    return Export(kind=exporter.type, tags=tuple(tag for tag in exporter.attrs.get("name", "").split(",") if tag))
 
 
 def check_cache_exports(entries: Iterable[Typed]) -> None:

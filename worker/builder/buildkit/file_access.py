@@ -13,18 +13,18 @@ from worker.runtime.syscalls import open_in_root
 _MAX_READ_SIZE = 8 << 20  # bytes per response
 
 
-def stat_file(folder: Path, path: str) -> Stat:
+def stat_file(directory: Path, path: str) -> Stat:
     """Return a file's metadata. Raises NotFound."""
-    file = _open(folder, path, os.O_PATH)
+    fd = _open(directory, path, os.O_PATH)
     try:
-        return to_fsutil_stat(os.fstat(file), os.path.basename(path))
+        return to_fsutil_stat(os.fstat(fd), os.path.basename(path))
     finally:
-        os.close(file)
+        os.close(fd)
 
 
-def read_file(folder: Path, path: str, offset: int, length: int) -> bytes:
+def read_file(directory: Path, path: str, offset: int, length: int) -> bytes:
     """Read a byte range, up to the end of the file if `length` is 0. Raises NotFound, TooLarge."""
-    with open(_open(folder, path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+    with open(_open(directory, path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
         file.seek(offset)
         data = file.read(length if 0 < length <= _MAX_READ_SIZE else _MAX_READ_SIZE + 1)
     if len(data) > _MAX_READ_SIZE:
@@ -32,9 +32,9 @@ def read_file(folder: Path, path: str, offset: int, length: int) -> bytes:
     return data
 
 
-def _open(folder: Path, path: str, flags: int) -> int:
-    """Open a path within `folder`. The error keeps the text "no such file", which clients match in order to continue."""
-    root = os.open(folder, os.O_PATH | os.O_DIRECTORY)
+def _open(directory: Path, path: str, flags: int) -> int:
+    """Open a path within `directory`. The error keeps the text "no such file", which clients match in order to continue."""
+    root = os.open(directory, os.O_PATH | os.O_DIRECTORY)
     try:
         return open_in_root(root, path.strip("/") or ".", flags)
     except OSError as error:

@@ -27,14 +27,14 @@ _GO_FILE_TYPES = {
 _GO_SPECIAL_BITS = ((modes.S_ISUID, 1 << 23), (modes.S_ISGID, 1 << 22), (modes.S_ISVTX, 1 << 20))
 
 
-async def send_directory(caller: GrpcClient, folder: Path) -> None:
-    """Send everything under `folder`. Raises CallFailed, StreamLost, OSError."""
-    async with caller.open(FILE_SEND_PATH, Packet) as pipe:
-        sender = _Sender(pipe, folder)
+async def send_directory(client: GrpcClient, directory: Path) -> None:
+    """Send everything under `directory`. Raises CallFailed, StreamLost, OSError."""
+    async with client.open(FILE_SEND_PATH, Packet) as pipe:
+        sender = _Sender(pipe, directory)
         async with asyncio.TaskGroup() as group:
-            describing = group.create_task(sender.send_listing())
+            listing_task = group.create_task(sender.send_listing())
             await sender.serve()
-            describing.cancel()
+            listing_task.cancel()
         await pipe.end()
 
 
@@ -65,54 +65,54 @@ class _Sender:
                     await self._pipe.send(Packet(type=FINISH))
                     return
 
-    async def _send_file(self, number: int) -> None:
-        with (self._directory / self._paths[number]).open("rb") as file:
+    async def _send_file(self, index: int) -> None:
+        with (self._directory / self._paths[index]).open("rb") as file:
             while data := await asyncio.to_thread(file.read, _CHUNK_SIZE):
-                await self._pipe.send(Packet(type=DATA, id=number, data=data))
-        await self._pipe.send(Packet(type=DATA, id=number))
+                await self._pipe.send(Packet(type=DATA, id=index, data=data))
+        await self._pipe.send(Packet(type=DATA, id=index))
 
 
-def _walk(folder: Path) -> Iterator[Stat]:
+def _walk(directory: Path) -> Iterator[Stat]:
     """Yield parents before their children. Later names of a file are reported as hard links to the first."""
-    seen: dict[tuple[int, int], str] = {}
-    pending = [iter(_sorted_entries(folder))]
+    inodes: dict[tuple[int, int], str] = {}
+    pending = [iter(_sorted_entries(directory))]
     while pending:
         entry = next(pending[-1], None)
         if entry is None:
             pending.pop()
             continue
-        found = entry.stat(follow_symlinks=False)
-        if modes.S_IFMT(found.st_mode) in _GO_FILE_TYPES:
-            yield _describe_file(entry.path, str(Path(entry.path).relative_to(folder)), found, seen)
-        if modes.S_ISDIR(found.st_mode):
+        info = entry.stat(follow_symlinks=False)
+        if modes.S_IFMT(info.st_mode) in _GO_FILE_TYPES:
+            yield _describe_file(entry.path, str(Path(entry.path).relative_to(directory)), info, inodes)
+        if modes.S_ISDIR(info.st_mode):
             pending.append(iter(_sorted_entries(Path(entry.path))))
 
 
-def _sorted_entries(folder: Path) -> list[os.DirEntry[str]]:
-    with os.scandir(folder) as found:
-        return sorted(found, key=lambda entry: os.fsencode(entry.name))
+def _sorted_entries(directory: Path) -> list[os.DirEntry[str]]:
+    with os.scandir(directory) as entries:
+        return sorted(entries, key=lambda entry: os.fsencode(entry.name))
 
 
-def _describe_file(path: str, name: str, found: os.stat_result, seen: dict[tuple[int, int], str]) -> Stat:
-    if modes.S_ISLNK(found.st_mode):
-        return to_fsutil_stat(found, name, os.readlink(path))
+def _describe_file(path: str, name: str, info: os.stat_result, inodes: dict[tuple[int, int], str]) -> Stat:
+    if modes.S_ISLNK(info.st_mode):
+        return to_fsutil_stat(info, name, os.readlink(path))
     first = name
-    if modes.S_ISREG(found.st_mode) and found.st_nlink > 1:
-        first = seen.setdefault((found.st_dev, found.st_ino), name)
-    return to_fsutil_stat(found, name, first if first != name else "")
+    if modes.S_ISREG(info.st_mode) and info.st_nlink > 1:
+        first = inodes.setdefault((info.st_dev, info.st_ino), name)
+    return to_fsutil_stat(info, name, first if first != name else "")
 
 
-def to_fsutil_stat(found: os.stat_result, name: str, link: str = "") -> Stat:
+def to_fsutil_stat(info: os.stat_result, name: str, link: str = "") -> Stat:
     """Convert to an fsutil Stat, with Go's mode bits."""
-    special = sum(flag for bit, flag in _GO_SPECIAL_BITS if found.st_mode & bit)
+    special = sum(flag for bit, flag in _GO_SPECIAL_BITS if info.st_mode & bit)
     return Stat(
         path=name,
-        mode=_GO_FILE_TYPES.get(modes.S_IFMT(found.st_mode), 0) | special | found.st_mode & 0o777,
-        uid=found.st_uid,
-        gid=found.st_gid,
-        size=found.st_size if modes.S_ISREG(found.st_mode) and not link else 0,
-        mod_time=found.st_mtime_ns,
+        mode=_GO_FILE_TYPES.get(modes.S_IFMT(info.st_mode), 0) | special | info.st_mode & 0o777,
+        uid=info.st_uid,
+        gid=info.st_gid,
+        size=info.st_size if modes.S_ISREG(info.st_mode) and not link else 0,
+        mod_time=info.st_mtime_ns,
         linkname=link,
-        devmajor=os.major(found.st_rdev),
-        devminor=os.minor(found.st_rdev),
+        devmajor=os.major(info.st_rdev),
+        devminor=os.minor(info.st_rdev),
     )

@@ -57,16 +57,16 @@ async def sync_directory(
     async with caller.open(_METHOD_PATH, Packet, metadata) as pipe:
         listing = await _receive_listing(pipe)
 
-        async def request_and_update(numbers: Sequence[int]) -> BuildContext:
+        async def request_and_update(indexes: Sequence[int]) -> BuildContext:
             # the client accepts requests only while we read
-            asking = asyncio.create_task(_request_contents(pipe, numbers))
+            requester = asyncio.create_task(_request_contents(pipe, indexes))
             try:
                 return await update_mirror(
-                    helpers, folder, "buildkit", _encode_transfer(pipe, listing, numbers, advance)
+                    helpers, folder, "buildkit", _encode_transfer(pipe, listing, indexes, advance)
                 )
             finally:
-                asking.cancel()
-                await asyncio.wait([asking])
+                requester.cancel()
+                await asyncio.wait([requester])
 
         try:
             # Most contexts have no .dockerignore, and mirroring nothing into an empty directory needs no helper.
@@ -75,8 +75,8 @@ async def sync_directory(
                 if listing or os.listdir(folder)
                 else BuildContext(folder=folder)
             )
-        except ContentsMissing as lacking:
-            context = await request_and_update(lacking.file_indexes)
+        except ContentsMissing as missing:
+            context = await request_and_update(missing.file_indexes)
         await _finish(pipe)
     return context
 
@@ -99,35 +99,33 @@ def _prefetch_indexes(listing: bytes) -> Sequence[int]:
     The mirror always needs such files, so this saves a round trip to it. It is all or none because a client sends each file only
     once.
     """
-    described = (
+    stats = (
         [decode(packet, Packet).stat for packet in decode_records(listing)]
         if len(listing) <= _SMALL_LISTING_SIZE
         else []
     )
     small = all(
-        one and one.mode <= 0o777 and not one.linkname and 0 < one.size <= _SMALL_FILE_SIZE for one in described
+        stat and stat.mode <= 0o777 and not stat.linkname and 0 < stat.size <= _SMALL_FILE_SIZE for stat in stats
     )
-    return range(len(described)) if small else ()
+    return range(len(stats)) if small else ()
 
 
-async def _request_contents(pipe: PacketStream, numbers: Sequence[int]) -> None:
+async def _request_contents(pipe: PacketStream, indexes: Sequence[int]) -> None:
     with suppress(StreamLost, ConnectionError):  # the reader of the responses gets the same error
-        for start in range(0, len(numbers), _REQUEST_BATCH_SIZE):
-            await pipe.send(
-                *(Packet(type=REQUEST, id=number) for number in numbers[start : start + _REQUEST_BATCH_SIZE])
-            )
+        for start in range(0, len(indexes), _REQUEST_BATCH_SIZE):
+            await pipe.send(*(Packet(type=REQUEST, id=index) for index in indexes[start : start + _REQUEST_BATCH_SIZE]))
             await asyncio.sleep(0)
 
 
 async def _encode_transfer(
-    pipe: PacketStream, listing: bytes, numbers: Sequence[int], advance: BytesCallback
+    pipe: PacketStream, listing: bytes, indexes: Sequence[int], advance: BytesCallback
 ) -> AsyncIterator[bytes]:
-    yield encode_transfer_header(listing, numbers)
-    left = len(numbers)
-    while left > 0:
+    yield encode_transfer_header(listing, indexes)
+    remaining = len(indexes)
+    while remaining > 0:
         if not (packets := [_expect_type(packet, DATA) for packet in await pipe.receive()]):
             raise InvalidArgument(_INCOMPLETE)
-        left -= sum(not packet.data for packet in packets)
+        remaining -= sum(not packet.data for packet in packets)
         advance(sum(len(packet.data) for packet in packets))
         yield b"".join(encode_chunk(packet.id & 0xFFFFFFFF, packet.data) for packet in packets)
 

@@ -21,41 +21,41 @@ class FrameCoalescer:
         self._passthrough = _PREFACE_SIZE if at_server else 0  # upcoming bytes to pass through unparsed
         self._partial = b""  # the start of an incomplete frame
 
-    def coalesce(self, arrived: bytes) -> bytes:
+    def coalesce(self, chunk: bytes) -> bytes:
         """Return an equivalent byte stream for the data received so far, buffering an incomplete frame."""
-        data, at = self._partial + arrived, self._passthrough
-        out = [data[:at]]
-        while at + _FRAME_HEADER.size <= len(data):
-            word, flags, _ = _FRAME_HEADER.unpack_from(data, at)
-            end = at + _FRAME_HEADER.size + (word >> 8)
+        data, offset = self._partial + chunk, self._passthrough
+        out = [data[:offset]]
+        while offset + _FRAME_HEADER.size <= len(data):
+            word, flags, _ = _FRAME_HEADER.unpack_from(data, offset)
+            end = offset + _FRAME_HEADER.size + (word >> 8)
             if word & 0xFF != _DATA or flags or word >> 8 > _MAX_FRAME_SIZE:
-                out.append(data[at:end])
+                out.append(data[offset:end])
             elif end > len(data):
                 break
             else:
-                frame, end = _merge_data_frames(data, at)
+                frame, end = _merge_data_frames(data, offset)
                 out.append(frame)
-            at = end
-        self._passthrough, self._partial = max(0, at - len(data)), data[at:]
+            offset = end
+        self._passthrough, self._partial = max(0, offset - len(data)), data[offset:]
         return b"".join(out)
 
 
-def _merge_data_frames(data: bytes, at: int) -> tuple[bytes, int]:
-    """Merge one stream's consecutive DATA frames without flags, starting at `at`. Return the frame and the end offset."""
-    stream = _FRAME_HEADER.unpack_from(data, at)[2]
+def _merge_data_frames(data: bytes, offset: int) -> tuple[bytes, int]:
+    """Merge one stream's consecutive DATA frames without flags, starting at `offset`. Return the frame and the end offset."""
+    stream = _FRAME_HEADER.unpack_from(data, offset)[2]
     parts, size, available = [], 0, len(data) - _FRAME_HEADER.size
-    while at <= available:
-        word, flags, number = _FRAME_HEADER.unpack_from(data, at)
+    while offset <= available:
+        word, flags, stream_id = _FRAME_HEADER.unpack_from(data, offset)
         length = word >> 8
         if (
             word & 0xFF != _DATA
             or flags
-            or number != stream
+            or stream_id != stream
             or size + length > _MAX_FRAME_SIZE
-            or at + length > available
+            or offset + length > available
         ):
             break
-        at += _FRAME_HEADER.size + length
+        offset += _FRAME_HEADER.size + length
         size += length
-        parts.append(data[at - length : at])
-    return _FRAME_HEADER.pack(size << 8 | _DATA, 0, stream) + b"".join(parts), at
+        parts.append(data[offset - length : offset])
+    return _FRAME_HEADER.pack(size << 8 | _DATA, 0, stream) + b"".join(parts), offset

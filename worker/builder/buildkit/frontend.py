@@ -33,16 +33,16 @@ class BuildKitFrontend:
         methods["/moby.buildkit.v1.Control/Session"] = GrpcMethod(Bytes, self._serve_tunneled_session, both_ways=True)
         self._methods = GrpcServer(methods, to_grpc_error)
 
-    async def serve_control(self, wire: ByteTransport, others: StreamHandler) -> bool:
-        """Serve a connection until it closes, passing non-gRPC requests to `others`. Return whether there was any gRPC call."""
+    async def serve_control(self, transport: ByteTransport, fallback: StreamHandler) -> bool:
+        """Serve a connection until it closes, passing non-gRPC requests to `fallback`. Return whether there was any gRPC call."""
         called = False
 
         async def serve(stream: Http2Stream) -> None:
             nonlocal called
             called |= is_grpc_request(stream)
-            await (self._methods if is_grpc_request(stream) else others)(stream)
+            await (self._methods if is_grpc_request(stream) else fallback)(stream)
 
-        await Http2Connection(wire, serve).run()
+        await Http2Connection(transport, serve).run()
         return called
 
     async def _serve_tunneled_session(self, headers: Mapping[str, str], pipe: MessageStream[Bytes, Bytes]) -> None:
@@ -55,6 +55,6 @@ class BuildKitFrontend:
         """Return the session, waiting briefly for it to connect. Raises Unavailable."""
         return await self._sessions.get(id)
 
-    async def serve_session(self, id: str, wire: ByteTransport, shared_key: str = "") -> None:
+    async def serve_session(self, id: str, transport: ByteTransport, shared_key: str = "") -> None:
         """Serve a client's session until it disconnects."""
-        await self._sessions.serve(id, wire, shared_key)
+        await self._sessions.serve(id, transport, shared_key)

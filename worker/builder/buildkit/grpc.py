@@ -70,33 +70,33 @@ class MessageStream(Generic[Q, A]):
 
     async def receive_encoded(self) -> list[bytes]:
         """Receive messages like `receive`, but without decoding them."""
-        while not (whole := self._pop_messages()):
+        while not (messages := self._pop_messages()):
             data = await self.stream.read()
             if not data:
                 _check_status(self.stream.headers)
                 return []
             self._buffer += data
-        return whole
+        return messages
 
     async def receive_one(self) -> A:
         """Return the first message. No further messages are expected."""
-        found = await self.receive()
-        if not found:
+        messages = await self.receive()
+        if not messages:
             raise CallFailed(INTERNAL, "the call ended without an answer")
-        return found[0]
+        return messages[0]
 
     def _pop_messages(self) -> list[bytes]:
-        found, at, data = [], 0, bytes(self._buffer)
-        while len(data) - at >= _MESSAGE_PREFIX.size:
-            compressed, length = _MESSAGE_PREFIX.unpack_from(data, at)
+        messages, offset, data = [], 0, bytes(self._buffer)
+        while len(data) - offset >= _MESSAGE_PREFIX.size:
+            compressed, length = _MESSAGE_PREFIX.unpack_from(data, offset)
             if compressed or length > _MAX_MESSAGE_SIZE:
                 raise TooLarge(f"a gRPC message of {length} bytes, or a compressed one, is not taken")
-            if (end := at + _MESSAGE_PREFIX.size + length) > len(data):
+            if (end := offset + _MESSAGE_PREFIX.size + length) > len(data):
                 break
-            found.append(data[end - length : end])
-            at = end
-        del self._buffer[:at]
-        return found
+            messages.append(data[end - length : end])
+            offset = end
+        del self._buffer[:offset]
+        return messages
 
 
 def _check_status(headers: Mapping[str, str]) -> None:
@@ -122,7 +122,7 @@ def is_grpc_request(stream: Http2Stream) -> bool:
 
 
 class GrpcServer:
-    """Dispatches calls to methods by path. `explain` converts a ShoalError to a gRPC status."""
+    """Dispatches calls to methods by path. `to_status` converts a ShoalError to a gRPC status."""
 
     def __init__(self, table: Mapping[str, GrpcMethod], explain: Callable[[ShoalError], GrpcStatusError]) -> None:
         self._methods = table
@@ -141,13 +141,13 @@ class GrpcServer:
             else:
                 await self._send_response(pipe, method.handler(stream.headers, await pipe.receive_one()))
             await _send_trailers(stream, OK)
-        except GrpcStatusError as refused:
-            await _send_trailers(stream, refused.code, refused.message, refused.details)
+        except GrpcStatusError as rejection:
+            await _send_trailers(stream, rejection.code, rejection.message, rejection.details)
         except ShoalError as error:
-            told = self._to_status(error)
-            await _send_trailers(stream, told.code, told.message, told.details)
-        except CallFailed as failed:
-            await _send_trailers(stream, failed.code, failed.message)
+            status = self._to_status(error)
+            await _send_trailers(stream, status.code, status.message, status.details)
+        except CallFailed as failure:
+            await _send_trailers(stream, failure.code, failure.message)
         except (OSError, ValueError) as error:
             log.exception("call failed", path=path)
             await _send_trailers(stream, INTERNAL, mask_credentials(f"internal error: {type(error).__name__}: {error}"))
@@ -155,9 +155,9 @@ class GrpcServer:
     @staticmethod
     async def _send_response(pipe: MessageStream[Any, Any], result: Any) -> None:
         if not inspect.isasyncgen(result):
-            answer = await result
+            response = await result
             await pipe.stream.send_headers([(":status", "200"), _CONTENT_TYPE])
-            await pipe.send(answer)
+            await pipe.send(response)
             return
         await pipe.stream.send_headers([(":status", "200"), _CONTENT_TYPE])
         async with aclosing(result):

@@ -47,27 +47,27 @@ class HistoryService:
 
     async def _listen(self, _: Headers, request: HistoryRequest) -> AsyncIterator[HistoryEvent]:
         """Stream the current records, then each change. A slow client receives only the latest state of each build."""
-        told: dict[BuildJob, int] = {
+        reported: dict[BuildJob, int] = {
             job: COMPLETE for job in self._jobs.list_jobs() if request.active_only and job.ended_at
         }
         while True:
-            news = self._jobs.changed
-            for event in tuple(self._changes(told, request.ref)):
+            changed = self._jobs.changed
+            for event in tuple(self._changes(reported, request.ref)):
                 yield event
             if request.early_exit:
                 return
-            await news.wait()
+            await changed.wait()
 
-    def _changes(self, told: dict[BuildJob, int], ref: str) -> Iterator[HistoryEvent]:
-        there = {
+    def _changes(self, reported: dict[BuildJob, int], ref: str) -> Iterator[HistoryEvent]:
+        current = {
             job: COMPLETE if job.ended_at else STARTED for job in self._jobs.list_jobs() if ref in ("", job.request.ref)
         }
-        for job in [job for job in told if job not in there]:
-            del told[job]
+        for job in [job for job in reported if job not in current]:
+            del reported[job]
             yield HistoryEvent(type=DELETED, record=HistoryRecord(ref=job.request.ref))
-        for job, state in there.items():
-            if told.get(job) != state:
-                told[job] = state
+        for job, state in current.items():
+            if reported.get(job) != state:
+                reported[job] = state
                 yield HistoryEvent(type=state, record=_history_record(job))
 
     async def _update(self, _: Headers, request: UpdateHistoryRequest) -> Empty:

@@ -118,7 +118,7 @@ _TRICKLE_READS, _SMALL_IO_SIZE, _BATCH_DELAY = 30, 16 << 10, 0.002
 
 
 class ByteTransport(Protocol):
-    """The byte stream under a connection, such as worker.api.http.Hijacked."""
+    """The byte stream under a connection, such as worker.api.http.HijackedConnection."""
 
     async def read(self) -> bytes:
         """Return the next bytes, or b"" at the end."""
@@ -153,7 +153,7 @@ class Http2Connection:
     async def run(self) -> None:
         """Run until the peer disconnects, then fail all streams and cancel all handlers."""
         async with asyncio.TaskGroup() as group:
-            writing = group.create_task(self._write_loop())
+            writer = group.create_task(self._write_loop())
             try:
                 if self._handler is None:  # a server waits for the client's preface
                     await self._flush()
@@ -162,7 +162,7 @@ class Http2Connection:
                 pass  # the connection is unusable
             finally:
                 self._fail_all_streams()
-                for task in (writing, *self._tasks.values()):
+                for task in (writer, *self._tasks.values()):
                     task.cancel()
 
     async def _read_loop(self, group: asyncio.TaskGroup) -> None:
@@ -226,13 +226,13 @@ class Http2Connection:
         if isinstance(event, DataReceived) and event.stream_id:
             self._acknowledge(event.stream_id, event.flow_controlled_length or 0)
 
-    def _acknowledge(self, number: int, count: int) -> None:
+    def _acknowledge(self, stream_id: int, count: int) -> None:
         if count:
             with contextlib.suppress(ProtocolError):  # the stream is closed
-                self._h2.acknowledge_received_data(count, number)
+                self._h2.acknowledge_received_data(count, stream_id)
 
-    async def mark_consumed(self, number: int, count: int) -> None:
-        self._acknowledge(number, count)
+    async def mark_consumed(self, stream_id: int, count: int) -> None:
+        self._acknowledge(stream_id, count)
         await self._flush()
 
     async def open_stream(self, headers: Headers) -> Http2Stream:
@@ -254,13 +254,13 @@ class Http2Connection:
         view = memoryview(data)
         while view:
             self._raise_if_lost(stream)
-            room = min(self._h2.local_flow_control_window(stream.stream_id), self._h2.max_outbound_frame_size)
-            if room <= 0:
+            window = min(self._h2.local_flow_control_window(stream.stream_id), self._h2.max_outbound_frame_size)
+            if window <= 0:
                 self._window_changed.clear()
                 await self._window_changed.wait()
                 continue
-            self._h2.send_data(stream.stream_id, bytes(view[:room]))
-            view = view[room:]
+            self._h2.send_data(stream.stream_id, bytes(view[:window]))
+            view = view[window:]
             await self._flush()
 
     async def end_stream(self, stream: Http2Stream) -> None:
@@ -281,8 +281,8 @@ class Http2Connection:
             await self._flush()
 
     def _raise_if_lost(self, stream: Http2Stream | None) -> None:
-        if lost := self._closed_reason or (stream.lost_reason if stream else ""):
-            raise StreamLost(lost)
+        if reason := self._closed_reason or (stream.lost_reason if stream else ""):
+            raise StreamLost(reason)
 
     async def _flush(self) -> None:
         """Queue h2's pending output. Large amounts are sent immediately, which applies backpressure.
@@ -315,7 +315,7 @@ def _create_h2(*, client: bool) -> H2Connection:
 
     A server's headers are generated here, and validating them takes longer than sending them.
     """
-    made = H2Connection(
+    connection = H2Connection(
         H2Configuration(
             client, header_encoding="utf-8", validate_outbound_headers=client, normalize_outbound_headers=client
         )
@@ -323,10 +323,10 @@ def _create_h2(*, client: bool) -> H2Connection:
     settings = {
         SettingCodes.INITIAL_WINDOW_SIZE: _WINDOW_SIZE,
         SettingCodes.MAX_CONCURRENT_STREAMS: _MAX_STREAMS,
-        SettingCodes.MAX_HEADER_LIST_SIZE: made.DEFAULT_MAX_HEADER_LIST_SIZE,
+        SettingCodes.MAX_HEADER_LIST_SIZE: connection.DEFAULT_MAX_HEADER_LIST_SIZE,
     }
     # Put the settings in the first frame. Changing them later would take another frame and its acknowledgment.
-    made.local_settings = Settings(client, settings)
-    made.initiate_connection()
-    made.increment_flow_control_window(4 * _WINDOW_SIZE)
-    return made
+    connection.local_settings = Settings(client, settings)
+    connection.initiate_connection()
+    connection.increment_flow_control_window(4 * _WINDOW_SIZE)
+    return connection

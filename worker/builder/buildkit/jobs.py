@@ -85,14 +85,14 @@ class BuildJobs:
         self.changed = asyncio.Event()
 
     @asynccontextmanager
-    async def start_job(self, request: SolveRequest, traced: str = "") -> AsyncIterator[BuildJob]:
-        """Register a job for the duration of the block. `traced` is the client's `traceparent` header.
+    async def start_job(self, request: SolveRequest, traceparent: str = "") -> AsyncIterator[BuildJob]:
+        """Register a job for the duration of the block. `traceparent` is the client's `traceparent` header.
 
         Even a rejected job gets an empty status stream, because clients wait for it to end.
         """
         if request.ref in self._running:
             raise Conflict(f"the build {request.ref} runs already")
-        job = BuildJob(request, parse_traceparent(traced, request.ref))
+        job = BuildJob(request, parse_traceparent(traceparent, request.ref))
         self._running[request.ref] = job
         self._notify()
         try:
@@ -112,12 +112,12 @@ class BuildJobs:
         job.ended_at = datetime.now(UTC)
         self._finished.pop(job.request.ref, None)
         self._finished[job.request.ref] = job
-        alike = [
+        evictable = [
             ref
-            for ref, one in self._finished.items()
-            if not one.pinned and one.request.internal is job.request.internal
+            for ref, other in self._finished.items()
+            if not other.pinned and other.request.internal is job.request.internal
         ]
-        for ref in alike[:-_MAX_FINISHED_JOBS]:
+        for ref in evictable[:-_MAX_FINISHED_JOBS]:
             del self._finished[ref]
         self._notify()
 

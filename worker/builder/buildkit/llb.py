@@ -45,8 +45,8 @@ def image_definition(image: str) -> Definition:
     Clients use such a definition to pass the result of one build to the next.
     """
     source = encode(Operation(source=Source(identifier=f"{IMAGE_SCHEME}{image}")))
-    whole = encode(Operation(inputs=(Input(digest=_digest(source)),)))
-    return Definition(operations=(source, whole), metadata={_digest(source): b"", _digest(whole): b""})
+    terminal = encode(Operation(inputs=(Input(digest=_digest(source)),)))
+    return Definition(operations=(source, terminal), metadata={_digest(source): b"", _digest(terminal): b""})
 
 
 def _digest(operation: bytes) -> str:
@@ -55,20 +55,20 @@ def _digest(operation: bytes) -> str:
 
 def parse_definition(definition: Definition) -> RemoteSource:
     """Return the source that a definition refers to. Raises Unsupported for any other LLB."""
-    known = {_digest(raw): decode(raw, Operation) for raw in definition.operations}
-    one = decode(definition.operations[-1], Operation) if definition.operations else Operation()
+    by_digest = {_digest(raw): decode(raw, Operation) for raw in definition.operations}
+    operation = decode(definition.operations[-1], Operation) if definition.operations else Operation()
     copies: list[Copy] = []
-    while one.source is None:
-        below = known.get(one.inputs[0].digest) if len(one.inputs) == 1 else None
-        if below is None or len(copies) > _MAX_COPY_DEPTH:
+    while operation.source is None:
+        parent = by_digest.get(operation.inputs[0].digest) if len(operation.inputs) == 1 else None
+        if parent is None or len(copies) > _MAX_COPY_DEPTH:
             raise Unsupported(LLB_UNSUPPORTED)
-        if one.file:
-            copies.append(_single_copy(one.file))
-        one = below
-    place = _parse_source(one.source)
+        if operation.file:
+            copies.append(_single_copy(operation.file))
+        operation = parent
+    source = _parse_source(operation.source)
     for copy in reversed(copies):
-        place = _apply_copy(place, copy)
-    return place
+        source = _apply_copy(source, copy)
+    return source
 
 
 def _single_copy(operation: FileOperation) -> Copy:
@@ -85,23 +85,25 @@ def _parse_source(source: Source) -> RemoteSource:
         return RemoteSource(source.identifier)
     if source.identifier.startswith(_HTTP_SCHEMES):
         name = attrs.pop("filename", "") or posixpath.basename(source.identifier) or "index"
-        place = RemoteSource(source.identifier, name)
+        remote = RemoteSource(source.identifier, name)
     elif source.identifier.startswith(_GIT_SCHEME):
-        place = RemoteSource(_git_url(source.identifier, attrs))
+        remote = RemoteSource(_git_url(source.identifier, attrs))
     else:
         raise Unsupported(LLB_UNSUPPORTED)
     if unknown := sorted(attrs.keys() - _IGNORED_ATTRS):
         raise Unsupported(f"{source.identifier} with {', '.join(unknown)} is not supported by this engine's builder")
-    return place
+    return remote
 
 
 def _git_url(identifier: str, attrs: dict[str, str]) -> str:
     """Return the git URL in `docker build` syntax, removing the attributes it covers from `attrs`. Raises Unsupported."""
-    url, _, part = identifier.partition("#")
-    query = {word: attrs.pop(name) for name, word in _GIT_QUERY_PARAMS.items() if name in attrs}
+    url, _, fragment = identifier.partition("#")
+    query = {param: attrs.pop(name) for name, param in _GIT_QUERY_PARAMS.items() if name in attrs}
     if attrs.pop("skipsubmodules", "") == "true":
         query["submodules"] = "false"
-    address = "?".join(filter(None, (attrs.pop("fullurl", url), urlencode(query)))) + (f"#{part}" if part else "")
+    address = "?".join(filter(None, (attrs.pop("fullurl", url), urlencode(query)))) + (
+        f"#{fragment}" if fragment else ""
+    )
     if parse_git(address) is None:
         raise Unsupported(f"{address} is no address of a repository that this engine's builder knows")
     return address
@@ -110,32 +112,32 @@ def _git_url(identifier: str, attrs: dict[str, str]) -> str:
 _GIT_QUERY_PARAMS = {"checksum": "checksum", "keepgitdir": "keep-git-dir"}
 
 
-def _apply_copy(place: RemoteSource, copy: Copy) -> RemoteSource:
+def _apply_copy(source: RemoteSource, copy: Copy) -> RemoteSource:
     """Narrow the source to the part that the copy selects. Raises Unsupported."""
     path = posixpath.normpath(f"/{copy.src}").strip("/")
-    if place.name:
-        if copy.unpack and path == place.name:
-            return RemoteSource(place.address)
+    if source.name:
+        if copy.unpack and path == source.name:
+            return RemoteSource(source.address)
     elif not path:
-        return place
-    elif copy.contents and parse_git(place.address):
-        url, _, part = place.address.partition("#")
-        reference, _, folder = part.partition(":")
-        return RemoteSource(f"{url}#{reference}:{posixpath.join(folder, path)}")
-    raise Unsupported(f"a copy of {path!r} from {place.address} is not supported by this engine's builder")
+        return source
+    elif copy.contents and parse_git(source.address):
+        url, _, fragment = source.address.partition("#")
+        reference, _, subdir = fragment.partition(":")
+        return RemoteSource(f"{url}#{reference}:{posixpath.join(subdir, path)}")
+    raise Unsupported(f"a copy of {path!r} from {source.address} is not supported by this engine's builder")
 
 
 def resolve_inputs(attrs: Mapping[str, str], inputs: Mapping[str, Definition]) -> dict[str, str]:
     """Return the attributes with references to inputs replaced by addresses. Raises Unsupported, InvalidArgument."""
-    places = {name: parse_definition(definition) for name, definition in inputs.items()}
-    found = dict(attrs)
+    sources = {name: parse_definition(definition) for name, definition in inputs.items()}
+    resolved = dict(attrs)
     for name, value in attrs.items():
         if name.startswith("context:") and value.startswith(_INPUT_PREFIX):
-            if (key := value.removeprefix(_INPUT_PREFIX)) not in places:
+            if (key := value.removeprefix(_INPUT_PREFIX)) not in sources:
                 raise InvalidArgument(f"the build context {value!r} is not among the request's inputs")
-            found[name] = places[key].address
-    if "context" in places:
-        if places.get("dockerfile", places["context"]) != places["context"]:
+            resolved[name] = sources[key].address
+    if "context" in sources:
+        if sources.get("dockerfile", sources["context"]) != sources["context"]:
             raise Unsupported("a Dockerfile from another place than the build context is not supported")
-        found["context"] = places["context"].address
-    return found
+        resolved["context"] = sources["context"].address
+    return resolved

@@ -37,27 +37,29 @@ class ResultExporter:
             if export.kind != "moby":
                 session = await self._sessions.get(job.request.session)
                 await send_files(session, job.progress, self._builder, export, image)
-        answer = {"containerimage.digest": image, "containerimage.config.digest": image}
+        response = {"containerimage.digest": image, "containerimage.config.digest": image}
         if job.tags:
-            answer["image.name"] = ",".join(str(parse_reference(tag).with_default_tag()) for tag in job.tags)
-        return answer
+            response["image.name"] = ",".join(str(parse_reference(tag).with_default_tag()) for tag in job.tags)
+        return response
 
 
-async def send_files(session: BuildSession, board: StatusBuffer, builder: Builder, export: Export, image: str) -> None:
+async def send_files(
+    session: BuildSession, progress: StatusBuffer, builder: Builder, export: Export, image: str
+) -> None:
     """Send an image's files to the client. Raises InvalidArgument if the client does not accept them."""
     step = make_step("exporting to client tarball" if export.kind == "tar" else "exporting to client directory")
-    async with report_step(board, step), builder.mount_image(image) as folder:
+    async with report_step(progress, step), builder.mount_image(image) as root:
         try:
             if export.kind == "tar":
-                await _send_archive(session.grpc_client, folder)
+                await _send_archive(session.grpc_client, root)
             else:
-                await send_directory(session.grpc_client, folder)
+                await send_directory(session.grpc_client, root)
         except (CallFailed, StreamLost, OSError) as error:
             raise InvalidArgument(f"the client did not take the build's output: {error}") from None
 
 
-async def _send_archive(caller: GrpcClient, folder: Path) -> None:
-    async with caller.open(FILE_SEND_PATH, Bytes) as pipe, stream_job("export", root=str(folder)) as (_, chunks):
+async def _send_archive(client: GrpcClient, root: Path) -> None:
+    async with client.open(FILE_SEND_PATH, Bytes) as pipe, stream_job("export", root=str(root)) as (_, chunks):
         async with aclosing(chunks):
             async for chunk in chunks:
                 for start in range(0, len(chunk), _CHUNK_SIZE):

@@ -48,11 +48,11 @@ class _OutputLimiter:
         self._sent_bytes = 0
         self._pending = b""
 
-    def feed(self, data: bytes, room: int) -> bytes:
-        """Add output and return what can be sent now. `room` is the free space in the pending buffer, in bytes."""
+    def feed(self, data: bytes, capacity: int) -> bytes:
+        """Add output and return what can be sent now. `capacity` is the free space in the pending buffer, in bytes."""
         self._pending += data
         allowed = min(_MAX_STEP_OUTPUT, _OUTPUT_RATE * (1 + int(time.monotonic() - self._started_at)))
-        if len(self._pending) <= min(room, allowed - self._sent_bytes):
+        if len(self._pending) <= min(capacity, allowed - self._sent_bytes):
             return self.flush()
         if len(self._pending) > _TAIL_SIZE:
             self._pending = _CLIPPED + self._pending[-_TAIL_SIZE:]
@@ -99,8 +99,8 @@ class StatusBuffer:
                 self.failed_step = step
                 self._finish_step(step, at, message)
             case Log(step=step, stream=stream, data=data):
-                output = self._limiters.setdefault(step.id, _OutputLimiter())
-                self._append_log(step.id, stream, output.feed(data, _MAX_PENDING_OUTPUT - self._pending_bytes))
+                limiter = self._limiters.setdefault(step.id, _OutputLimiter())
+                self._append_log(step.id, stream, limiter.feed(data, _MAX_PENDING_OUTPUT - self._pending_bytes))
             case Transfer():
                 self._update_transfer(event)
             case Warned(message=message, line=line):
@@ -178,12 +178,12 @@ class StatusBuffer:
         self._dirty_vertices.add(vertex.digest)
 
     def _finish_step(self, step: BuildStep, at: datetime, error: str) -> None:
-        if output := self._limiters.pop(step.id, None):
-            self._append_log(step.id, 1, output.flush())
+        if limiter := self._limiters.pop(step.id, None):
+            self._append_log(step.id, 1, limiter.flush())
         vertex = self._vertex(step)
-        for part in self._transfers.pop(step.id, {}).values():
-            if not (part.completed or error):
-                self._dirty_transfers[step.id, part.id] = replace(part, timestamp=at, completed=at)
+        for transfer in self._transfers.pop(step.id, {}).values():
+            if not (transfer.completed or error):
+                self._dirty_transfers[step.id, transfer.id] = replace(transfer, timestamp=at, completed=at)
         self._update_vertex(replace(vertex, started=vertex.started or at, completed=at, error=error))
 
     def _append_log(self, digest: str, stream: int, data: bytes) -> None:
@@ -195,28 +195,28 @@ class StatusBuffer:
             self._logs[-1] = replace(last, msg=last.msg + data)
             return
         for start in range(0, len(data), _CHUNK_SIZE):
-            piece = data[start : start + _CHUNK_SIZE]
-            self._logs.append(VertexLog(vertex=digest, timestamp=datetime.now(UTC), stream=stream, msg=piece))
+            chunk = data[start : start + _CHUNK_SIZE]
+            self._logs.append(VertexLog(vertex=digest, timestamp=datetime.now(UTC), stream=stream, msg=chunk))
 
     def _update_transfer(self, event: Transfer) -> None:
         label = f"{event.status.lower()} {event.name}".strip()
         now = datetime.now(UTC)
         done = bool(event.total) and event.current >= event.total
-        parts = self._transfers.setdefault(event.step.id, {})
-        before = parts.get(label)
-        parts[label] = self._dirty_transfers[event.step.id, label] = VertexStatus(
+        transfers = self._transfers.setdefault(event.step.id, {})
+        previous = transfers.get(label)
+        transfers[label] = self._dirty_transfers[event.step.id, label] = VertexStatus(
             id=label,
             vertex=event.step.id,
             current=event.current,
             total=event.total,
             timestamp=now,
-            started=before.started if before else now,
+            started=previous.started if previous else now,
             completed=now if done else None,
         )
 
     def _warn(self, message: str, line: int) -> None:
-        place = Position(line=line)
-        ranges = (Range(start=place, end=place),) if line else ()
+        position = Position(line=line)
+        ranges = (Range(start=position, end=position),) if line else ()
         vertex = next(iter(self._vertices), "")
         self._warnings.append(
             VertexWarning(

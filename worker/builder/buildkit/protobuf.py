@@ -89,9 +89,11 @@ def _store_field(values: dict[str, Any], field: _Field, raw: Any) -> None:
         values[field.name] = field.kind.read(raw)
 
 
-def _decode_map_entry(kinds: tuple[_Codec, _Codec], raw: bytes) -> tuple[Any, Any]:
-    found = {number: value for number, _, value in iter_fields(raw)}
-    return tuple(kind.read(found.get(number, b"" if kind.wire == BYTES else 0)) for number, kind in enumerate(kinds, 1))
+def _decode_map_entry(codecs: tuple[_Codec, _Codec], raw: bytes) -> tuple[Any, Any]:
+    values = {number: value for number, _, value in iter_fields(raw)}
+    return tuple(
+        codec.read(values.get(number, b"" if codec.wire == BYTES else 0)) for number, codec in enumerate(codecs, 1)
+    )
 
 
 def _encode_map_entry(field: _Field, key: Any, value: Any) -> bytes:
@@ -101,10 +103,10 @@ def _encode_map_entry(field: _Field, key: Any, value: Any) -> bytes:
     )
 
 
-def _encode_field(number: int, kind: _Codec, value: Any) -> bytes:
-    data = kind.write(value)
-    length = encode_varint(len(data)) if kind.wire == BYTES else b""
-    return encode_varint(number << 3 | kind.wire) + length + data
+def _encode_field(number: int, codec: _Codec, value: Any) -> bytes:
+    data = codec.write(value)
+    length = encode_varint(len(data)) if codec.wire == BYTES else b""
+    return encode_varint(number << 3 | codec.wire) + length + data
 
 
 def _encode_timestamp(moment: datetime) -> bytes:
@@ -144,11 +146,11 @@ def _make_field(name: str, hint: Any, number: int) -> _Field:
     if origin is tuple:
         return _Field(name, number, _codec_for(inner[0]), many=True)
     if origin in (Union, types.UnionType):
-        hint = next(one for one in inner if one is not type(None))
+        hint = next(member for member in inner if member is not type(None))
     return _Field(name, number, _codec_for(hint))
 
 
 def _codec_for(hint: Any) -> _Codec:
-    if found := _CODECS.get(hint):
-        return found
+    if codec := _CODECS.get(hint):
+        return codec
     return _Codec(BYTES, encode, lambda raw: decode(raw, hint))

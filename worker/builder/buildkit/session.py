@@ -50,20 +50,20 @@ class BuildSession:
         host = _HUB_HOST if registry == "docker.io" else registry
         try:
             path = "/moby.filesync.v1.Auth/Credentials"
-            found = await self.grpc_client.call(path, CredentialsRequest(host=host), CredentialsResponse)
+            response = await self.grpc_client.call(path, CredentialsRequest(host=host), CredentialsResponse)
         except (CallFailed, StreamLost):
             return ANONYMOUS
-        if not found.username:
-            return Credentials(identity_token=found.secret) if found.secret else ANONYMOUS
-        return Credentials(username=found.username, password=found.secret, server_address=registry)
+        if not response.username:
+            return Credentials(identity_token=response.secret) if response.secret else ANONYMOUS
+        return Credentials(username=response.username, password=response.secret, server_address=registry)
 
     async def has_ssh_agent(self, id: str) -> bool:
         try:
             await self.grpc_client.call(f"{_SSH_SERVICE_PATH}CheckAgent", CheckAgentRequest(id=id), CheckAgentResponse)
         except CallFailed:
             return False
-        except StreamLost as lost:
-            raise InvalidArgument(f"the client could not say whether it has the SSH agent {id!r}: {lost}") from None
+        except StreamLost as error:
+            raise InvalidArgument(f"the client could not say whether it has the SSH agent {id!r}: {error}") from None
         return True
 
     async def forward_ssh_agent(self, id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -71,23 +71,23 @@ class BuildSession:
             async with self.grpc_client.open(
                 f"{_SSH_SERVICE_PATH}ForwardAgent", Bytes, [("buildkit.ssh.id", id)]
             ) as pipe:
-                asking = asyncio.create_task(_forward_requests(reader, pipe))
+                forwarder = asyncio.create_task(_forward_requests(reader, pipe))
                 try:
-                    while answers := await pipe.receive():
-                        writer.writelines(answer.data for answer in answers)
+                    while responses := await pipe.receive():
+                        writer.writelines(response.data for response in responses)
                         await writer.drain()
                 finally:
-                    asking.cancel()
-                    await asyncio.wait([asking])
+                    forwarder.cancel()
+                    await asyncio.wait([forwarder])
 
     async def read_upload(self, path: str) -> AsyncGenerator[bytes, None]:
         """Stream the upload at this path: an archive that the client read from its standard input."""
         try:
             async with self.grpc_client.open("/moby.upload.v1.Upload/Pull", Bytes, [("urlpath", path)]) as pipe:
                 await pipe.end()
-                while pieces := await pipe.receive():
-                    for piece in pieces:
-                        yield piece.data
+                while messages := await pipe.receive():
+                    for message in messages:
+                        yield message.data
         except (CallFailed, StreamLost) as error:
             raise InvalidArgument(f"the client's upload broke off: {error}") from None
 
@@ -108,8 +108,8 @@ class GrpcTunnel:
 
     async def read(self) -> bytes:
         with suppress(CallFailed, StreamLost):
-            while pieces := await self._stream.receive():
-                if data := b"".join(piece.data for piece in pieces):
+            while messages := await self._stream.receive():
+                if data := b"".join(message.data for message in messages):
                     return data
         return b""
 
@@ -117,8 +117,8 @@ class GrpcTunnel:
         async with self._send_lock:
             try:
                 await self._stream.send(Bytes(data=data))
-            except StreamLost as lost:
-                raise ConnectionResetError(str(lost)) from None
+            except StreamLost as error:
+                raise ConnectionResetError(str(error)) from None
 
 
 class BuildSessions:
@@ -127,11 +127,11 @@ class BuildSessions:
     def __init__(self) -> None:
         self._connected: Rendezvous[BuildSession] = Rendezvous()
 
-    async def serve(self, id: str, wire: ByteTransport, shared_key: str = "") -> None:
+    async def serve(self, id: str, transport: ByteTransport, shared_key: str = "") -> None:
         """Serve a session until the client closes it."""
-        link = Http2Connection(wire)
-        with self._connected.offer(id, BuildSession(GrpcClient(link), shared_key)):
-            await link.run()
+        connection = Http2Connection(transport)
+        with self._connected.offer(id, BuildSession(GrpcClient(connection), shared_key)):
+            await connection.run()
 
     async def get(self, id: str) -> BuildSession:
         """Return a session, waiting briefly for it to connect. Raises Unavailable."""

@@ -35,7 +35,7 @@ _DOCKERIGNORE = ".dockerignore"
 
 
 class SourceFetcher:
-    """Fetches one build's sources into its private `folder`, or into the persistent directories that `kept` provides by name."""
+    """Fetches one build's sources into its private `work_dir`, or into the directories that `persistent_dir` provides by name."""
 
     def __init__(
         self,
@@ -54,52 +54,54 @@ class SourceFetcher:
         self.helpers = helpers
         self._max_unpacked_size = room
 
-    async def load(self, wishes: FrontendOptions) -> tuple[BuildRequest, BuildContext]:
+    async def load(self, options: FrontendOptions) -> tuple[BuildRequest, BuildContext]:
         """Return the request, completed with its Dockerfile and named contexts, and the main context. Raises ShoalError."""
         text, ignore = None, None
-        if wishes.dockerfile_from:
-            beside = await self._sync_dockerfile(wishes)
-            text = read_dockerfile(beside, wishes.filename)
-            ignore = read_dockerignore(beside, f"{wishes.filename}{_DOCKERIGNORE}")
-        if wishes.context:
-            folder, lone = await self._fetch_remote_context(wishes.context)
-            context = BuildContext(folder=folder)
-            text = text if text is not None else lone or read_dockerfile(folder, wishes.filename)
+        if options.dockerfile_from:
+            dockerfile_dir = await self._sync_dockerfile(options)
+            text = read_dockerfile(dockerfile_dir, options.filename)
+            ignore = read_dockerignore(dockerfile_dir, f"{options.filename}{_DOCKERIGNORE}")
+        if options.context:
+            directory, bare = await self._fetch_remote_context(options.context)
+            context = BuildContext(folder=directory)
+            text = text if text is not None else bare or read_dockerfile(directory, options.filename)
         else:
             context = await self._sync_context(
-                wishes.context_name, ignore, None if text is None else referenced_paths(text)
+                options.context_name, ignore, None if text is None else referenced_paths(text)
             )
         if text is None:
-            text = read_dockerfile(context.folder, wishes.filename)
-        self._progress.set_dockerfile(wishes.filename, text)
-        contexts = {name: await self._resolve_named_context(name, source) for name, source in wishes.contexts.items()}
-        request = replace(wishes.request, dockerfile=text, dockerfile_name=wishes.filename, contexts=contexts)
+            text = read_dockerfile(context.folder, options.filename)
+        self._progress.set_dockerfile(options.filename, text)
+        contexts = {name: await self._resolve_named_context(name, source) for name, source in options.contexts.items()}
+        request = replace(options.request, dockerfile=text, dockerfile_name=options.filename, contexts=contexts)
         return request, context
 
-    async def fetch(self, place: RemoteSource) -> Path:
+    async def fetch(self, source: RemoteSource) -> Path:
         """Fetch a remote source and return its directory. Raises ShoalError."""
-        if place.name:
-            return await self._download(place)
-        folder, lone = await self._fetch_remote_context(place.address)
-        if lone is not None:
-            raise InvalidArgument(f"{place.address} is no archive")
-        return folder
+        if source.name:
+            return await self._download(source)
+        directory, dockerfile = await self._fetch_remote_context(source.address)
+        if dockerfile is not None:
+            raise InvalidArgument(f"{source.address} is no archive")
+        return directory
 
-    async def _download(self, place: RemoteSource) -> Path:
-        folder = self._create_dir("download")
-        async with self._transfer_step(f"[internal] load {place.address}", "context") as advance:
-            with translate_disk_full("the download"), (folder / posixpath.basename(place.name)).open("xb") as file:
-                async for chunk in _count_bytes(fetch_remote(place.address), advance):
+    async def _download(self, source: RemoteSource) -> Path:
+        directory = self._create_dir("download")
+        async with self._transfer_step(f"[internal] load {source.address}", "context") as advance:
+            with translate_disk_full("the download"), (directory / posixpath.basename(source.name)).open("xb") as file:
+                async for chunk in _count_bytes(fetch_remote(source.address), advance):
                     file.write(chunk)
-        return folder
+        return directory
 
-    async def _sync_dockerfile(self, wishes: FrontendOptions) -> Path:
-        folder = self._create_dir("dockerfile")
+    async def _sync_dockerfile(self, options: FrontendOptions) -> Path:
+        directory = self._create_dir("dockerfile")
         async with self._transfer_step(
-            f"[internal] load build definition from {wishes.filename}", "dockerfile"
+            f"[internal] load build definition from {options.filename}", "dockerfile"
         ) as advance:
-            wanted = (wishes.filename, f"{wishes.filename}{_DOCKERIGNORE}", wishes.filename.lower())
-            return (await self._sync_from_client(wishes.dockerfile_from, folder, only=wanted, advance=advance)).folder
+            names = (options.filename, f"{options.filename}{_DOCKERIGNORE}", options.filename.lower())
+            return (
+                await self._sync_from_client(options.dockerfile_from, directory, only=names, advance=advance)
+            ).folder
 
     async def _sync_context(self, name: str, ignore: str | None, paths: tuple[str, ...] | None) -> BuildContext:
         """Sync the main context from the client.
@@ -109,14 +111,14 @@ class SourceFetcher:
         """
         if ignore is None:
             async with self._transfer_step(f"[internal] load {_DOCKERIGNORE}", "context") as advance:
-                found = await self._sync_from_client(
+                synced = await self._sync_from_client(
                     name, self._create_dir("ignore"), only=(_DOCKERIGNORE,), advance=advance
                 )
-            ignore = read_dockerignore(found.folder)
-        exclude, turn, fetched = _ignore_patterns(ignore), asyncio.Lock(), list[BuildContext]()
+            ignore = read_dockerignore(synced.folder)
+        exclude, lock, fetched = _ignore_patterns(ignore), asyncio.Lock(), list[BuildContext]()
 
         async def sync_all(step: str = "[internal] load the whole build context") -> BuildContext:
-            async with turn:
+            async with lock:
                 if not fetched:
                     async with self._transfer_step(step, "context") as advance:
                         fetched.append(
@@ -130,29 +132,29 @@ class SourceFetcher:
             return await sync_all(_LOAD_CONTEXT_STEP)
         if not paths:
             return BuildContext(folder=self._create_dir("nothing"), whole=sync_all)
-        folder = await self._mirror_dir(f"{' '.join(paths)} in {name}")
+        directory = await self._mirror_dir(f"{' '.join(paths)} in {name}")
         async with self._transfer_step(_LOAD_CONTEXT_STEP, "context") as advance:
-            part = await self._sync_from_client(name, folder, only=paths, exclude=exclude, advance=advance)
+            subset = await self._sync_from_client(name, directory, only=paths, exclude=exclude, advance=advance)
         return (
             await sync_all()
-            if await asyncio.to_thread(traverses_symlink, part.folder, paths)
-            else replace(part, whole=sync_all)
+            if await asyncio.to_thread(traverses_symlink, subset.folder, paths)
+            else replace(subset, whole=sync_all)
         )
 
     async def _fetch_remote_context(self, address: str) -> tuple[Path, str | None]:
         """Fetch a remote context. Return its directory, and the Dockerfile's text if the URL points to a bare Dockerfile."""
-        folder = self._create_dir("context")
+        directory = self._create_dir("context")
         async with self._transfer_step(f"[internal] load remote build context {address}", "context") as advance:
             if source := parse_git(address):
-                return await clone_source(source, folder, self.session), None
+                return await clone_source(source, directory, self.session), None
             uploaded = address.startswith(_UPLOAD_URL_PREFIX)
             body = (
                 self.session.read_upload(address.removeprefix(_UPLOAD_URL_PREFIX))
                 if uploaded
                 else fetch_remote(address)
             )
-            return folder, await unpack_context(
-                _count_bytes(body, advance), folder, self.helpers, self._max_unpacked_size
+            return directory, await unpack_context(
+                _count_bytes(body, advance), directory, self.helpers, self._max_unpacked_size
             )
 
     async def _resolve_named_context(self, name: str, source: str) -> BuildContext | str:
@@ -164,21 +166,21 @@ class SourceFetcher:
                 return BuildContext(
                     folder=await clone_source(repository, self._create_dir(f"named-{name}"), self.session)
                 )
-        kind, _, place = source.partition(":")
+        kind, _, dir_name = source.partition(":")
         if kind != "local":
             raise Unsupported(
                 f"the build context {name!r} at {source!r} is not supported: give a folder, a git repository or docker-image://NAME"
             )
         async with self._transfer_step(f"[context {name}] load from client", name) as advance:
-            ignored, folder = self._create_dir(f"ignore-{place}"), await self._mirror_dir(place)
-            found = await self._sync_from_client(place, ignored, only=(_DOCKERIGNORE,), advance=advance)
+            ignore_dir, mirror = self._create_dir(f"ignore-{dir_name}"), await self._mirror_dir(dir_name)
+            synced = await self._sync_from_client(dir_name, ignore_dir, only=(_DOCKERIGNORE,), advance=advance)
             return await self._sync_from_client(
-                place, folder, exclude=_ignore_patterns(read_dockerignore(found.folder)), advance=advance
+                dir_name, mirror, exclude=_ignore_patterns(read_dockerignore(synced.folder)), advance=advance
             )
 
-    async def _sync_from_client(self, name: str, folder: Path, **how: object) -> BuildContext:
+    async def _sync_from_client(self, name: str, directory: Path, **options: object) -> BuildContext:
         try:
-            return await filesync.sync_directory(self.session.grpc_client, name, folder, self.helpers, **how)  # type: ignore[arg-type]
+            return await filesync.sync_directory(self.session.grpc_client, name, directory, self.helpers, **options)  # type: ignore[arg-type]
         except (CallFailed, StreamLost) as error:
             raise InvalidArgument(f"the client's files cannot be had: {error}") from None
 
@@ -189,19 +191,19 @@ class SourceFetcher:
 
     def _create_dir(self, name: str) -> Path:
         """Create a directory. Its name is a hash, so that client input never becomes a path."""
-        folder = self._work_dir / hashlib.sha256(name.encode()).hexdigest()[:12]
-        folder.mkdir()
-        return folder
+        directory = self._work_dir / hashlib.sha256(name.encode()).hexdigest()[:12]
+        directory.mkdir()
+        return directory
 
     @asynccontextmanager
-    async def _transfer_step(self, text: str, what: str) -> AsyncIterator[Callable[[int], None]]:
+    async def _transfer_step(self, text: str, label: str) -> AsyncIterator[Callable[[int], None]]:
         """Report a step during the block, and yield a callback that counts transferred bytes."""
         step, total = make_step(text), 0
 
         def advance(count: int) -> None:
             nonlocal total
             total += count
-            self._progress(Transfer(step=step, name=f"{what}:", status="transferring", current=total))
+            self._progress(Transfer(step=step, name=f"{label}:", status="transferring", current=total))
 
         async with report_step(self._progress, step):
             yield advance

@@ -38,19 +38,19 @@ def _is_hex(text: str) -> bool:
 def encode_trace(
     parent: ParentSpan, name: str, start: datetime, end: datetime, error: str, steps: Iterable[Vertex]
 ) -> bytes:
-    whole = _span_id(parent.trace, name)
-    lines = [_span(parent, whole, name, start, end, error), *_step_spans(ParentSpan(parent.trace, whole), steps)]
+    root_id = _span_id(parent.trace, name)
+    lines = [_span(parent, root_id, name, start, end, error), *_step_spans(ParentSpan(parent.trace, root_id), steps)]
     return b"".join(json.dumps(line, separators=(",", ":")).encode() + b"\n" for line in lines)
 
 
 def _step_spans(parent: ParentSpan, steps: Iterable[Vertex]) -> Iterator[dict[str, Any]]:
     for step in steps:
         if step.started and step.completed:
-            found = _span(
+            span = _span(
                 parent, _span_id(parent.span, step.digest), step.name, step.started, step.completed, step.error
             )
             yield {
-                **found,
+                **span,
                 "Attributes": [_string_attribute("vertex", step.digest), _bool_attribute("cached", step.cached)],
             }
 

@@ -24,9 +24,9 @@ class InstructionArgs:
         self.text = self.flags.remainder if self.flags else line.rest
         self.common_fields: dict[str, Any] = {"text": mask_credentials(line.text), "line": line.number}
 
-    def require_text(self, what: str = "at least one argument") -> str:
+    def require_text(self, expected: str = "at least one argument") -> str:
         if not self.text:
-            raise InvalidArgument(f"{self.line.keyword} requires {what}")
+            raise InvalidArgument(f"{self.line.keyword} requires {expected}")
         return self.text
 
     def tokens(self) -> list[str]:
@@ -49,8 +49,8 @@ class InstructionArgs:
 
     def command(self) -> Command:
         """Parse a command in exec or shell form. It may be empty, which clears the base image's command."""
-        exact = self.json_form()
-        return Command((self.text,), shell=True) if exact is None else Command(tuple(exact))
+        argv = self.json_form()
+        return Command((self.text,), shell=True) if argv is None else Command(tuple(argv))
 
     def pairs(self) -> tuple[tuple[str, str], ...]:
         """Parse name=value pairs, or the legacy "name value" form."""
@@ -62,10 +62,10 @@ class InstructionArgs:
                     f"{self.line.keyword} must have two arguments: write {self.line.keyword} {words[0]}=VALUE"
                 )
             return ((words[0], value),)
-        found = [word.partition("=") for word in words]
-        for name, equals, _ in found:
+        parts = [word.partition("=") for word in words]
+        for name, equals, _ in parts:
             if not equals:
                 raise InvalidArgument(f"can't find = in {name!r}: it must be of the form name=value")
             if not name:
                 raise InvalidArgument(f"{self.line.keyword} names can not be blank")
-        return tuple((name, value) for name, _, value in found)
+        return tuple((name, value) for name, _, value in parts)

@@ -23,18 +23,18 @@ def expand(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
 
 def expand_words(text: str, variables: Mapping[str, str], escape: str = "\\") -> list[str]:
     """Expand the text and split it on whitespace. An unquoted variable may yield several words."""
-    words, word, inside = [], "", False
+    words, word, in_word = [], "", False
     for piece, quoted in _Lexer(text, variables, escape).read_tokens():
         if quoted:
-            word, inside = word + piece, True
+            word, in_word = word + piece, True
             continue
         for char in piece:
             if not char.isspace():
-                word, inside = word + char, True
-            elif inside:
+                word, in_word = word + char, True
+            elif in_word:
                 words.append(word)
-                word, inside = "", False
-    return [*words, word] if inside else words
+                word, in_word = "", False
+    return [*words, word] if in_word else words
 
 
 def expand_heredoc(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
@@ -51,11 +51,11 @@ class Expander:
 
     def expand(self, text: str, variables: Mapping[str, str]) -> str:
         """Expand one word. Raises InvalidArgument."""
-        found = expand(text, variables, self.escape)
-        self._expanded_length += len(found)
+        result = expand(text, variables, self.escape)
+        self._expanded_length += len(result)
         if self._expanded_length > MAX_TOTAL_EXPANSION:
             raise InvalidArgument(f"variables make more than {MAX_TOTAL_EXPANSION >> 20} MB of these instructions")
-        return found
+        return result
 
 
 class _Lexer:
@@ -76,22 +76,22 @@ class _Lexer:
 
     def read_tokens(self, stop: str = "") -> list[tuple[str, bool]]:
         """Return (text, is_quoted) pairs up to an unquoted `stop`, which is consumed."""
-        found: list[tuple[str, bool]] = []
+        tokens: list[tuple[str, bool]] = []
         while self._position < len(self._text):
             char = self._next_char()
             if char == stop:
-                return found
+                return tokens
             if char in self._quotes:
-                found.append((self._read_single_quoted() if char == "'" else self._read_double_quoted(), True))
+                tokens.append((self._read_single_quoted() if char == "'" else self._read_double_quoted(), True))
             elif char == "$":
-                found.append((self._read_variable(), False))
+                tokens.append((self._read_variable(), False))
             elif char == self._escape:
-                found += [(self._next_char(), True)] if self._position < len(self._text) else []
+                tokens += [(self._next_char(), True)] if self._position < len(self._text) else []
             else:
-                found.append((char, False))
+                tokens.append((char, False))
         if stop:
             raise InvalidArgument(f"unexpected end of {self._text!r}: a closing {stop!r} is missing")
-        return found
+        return tokens
 
     def _next_char(self) -> str:
         self._position += 1
@@ -108,17 +108,17 @@ class _Lexer:
         return piece
 
     def _read_double_quoted(self) -> str:
-        found = ""
+        result = ""
         while self._position < len(self._text):
             char = self._next_char()
             if char == '"':
-                return found
+                return result
             if char == "$":
-                found += self._read_variable()
+                result += self._read_variable()
             elif char == self._escape and self._peek() and self._peek() in f'"${self._escape}':
-                found += self._next_char()
+                result += self._next_char()
             else:
-                found += char
+                result += char
         raise InvalidArgument(f"unexpected end of {self._text!r}: a closing double quote is missing")
 
     def _read_variable(self) -> str:
@@ -173,48 +173,48 @@ class _Lexer:
         return _strip_prefix(reversed(pattern), value[::-1])[::-1]
 
     def _apply_replace(self, value: str) -> str:
-        every = self._peek() == "/"
-        if every:
+        replace_all = self._peek() == "/"
+        if replace_all:
             self._next_char()
         pattern, replacement = _glob_to_regex(self._read_pattern("/"), self._escape, ".*"), self._read_word()
         if not pattern:
             return value
         expression = "(?s)" + "".join(pattern)
         # without ".*" there is no backtracking, and `re` is faster
-        found = compile_regex(expression) if ".*" in pattern else re.compile(expression)
-        return str(found.sub(lambda _: self._count_substitution(replacement), value, 0 if every else 1))
+        regex = compile_regex(expression) if ".*" in pattern else re.compile(expression)
+        return str(regex.sub(lambda _: self._count_substitution(replacement), value, 0 if replace_all else 1))
 
     def _read_pattern(self, stop: str) -> str:
         """Read a pattern, substituting variables but keeping escapes for the glob."""
-        found = ""
+        pattern = ""
         while self._position < len(self._text):
             char = self._next_char()
             if char == stop:
-                return found
+                return pattern
             if char == "$":
-                found += self._read_variable()
+                pattern += self._read_variable()
             elif char == self._escape and self._position < len(self._text):
-                found += char + self._next_char()
+                pattern += char + self._next_char()
             else:
-                found += char
+                pattern += char
         raise InvalidArgument(f"unexpected end of {self._text!r}: a closing {stop!r} is missing")
 
 
 def _strip_prefix(pattern: Iterable[str], value: str) -> str:
     """Remove the prefix of `value` that matches the pattern, if any."""
-    found = compile_regex("(?s)" + "".join(pattern)).match(value)
-    return value[found.end() :] if found else value
+    match = compile_regex("(?s)" + "".join(pattern)).match(value)
+    return value[match.end() :] if match else value
 
 
 def _glob_to_regex(pattern: str, escape: str, star: str) -> list[str]:
     """Translate a glob into one regular expression per character."""
-    found, position = [], 0
+    parts, position = [], 0
     while position < len(pattern):
         char = pattern[position]
         position += 1
         if char == escape and position < len(pattern):
-            found.append(re.escape(pattern[position]))
+            parts.append(re.escape(pattern[position]))
             position += 1
         else:
-            found.append({"*": star, "?": "."}.get(char) or re.escape(char))
-    return found
+            parts.append({"*": star, "?": "."}.get(char) or re.escape(char))
+    return parts

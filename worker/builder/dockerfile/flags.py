@@ -41,17 +41,17 @@ class InstructionFlags:
     def pop_all(self, name: str) -> list[str]:
         """Consume all values of a repeatable flag. Raises InvalidArgument if one has no value."""
         self._valid_names.append(name)
-        found = [value for key, value in self._remaining if key == name]
+        values = [value for key, value in self._remaining if key == name]
         self._remaining = [(key, value) for key, value in self._remaining if key != name]
-        if None in found:
+        if None in values:
             raise InvalidArgument(f"missing a value on flag: --{name}")
-        return [value for value in found if value is not None]
+        return [value for value in values if value is not None]
 
     def pop_value(self, name: str) -> str:
-        found = self.pop_all(name)
-        if len(found) > 1:
+        values = self.pop_all(name)
+        if len(values) > 1:
             raise InvalidArgument(f"flag --{name} of {self._keyword} is given more than once")
-        return found[0] if found else ""
+        return values[0] if values else ""
 
     def pop_bool(self, name: str) -> bool | None:
         """Consume a boolean flag. Return None if it is absent."""
@@ -64,63 +64,63 @@ class InstructionFlags:
     def reject_unknown(self) -> None:
         if self._remaining:
             name = self._remaining[0][0]
-            near = closest_match(name, self._valid_names)
-            hint = f" (did you mean --{near}?)" if near else ""
+            suggestion = closest_match(name, self._valid_names)
+            hint = f" (did you mean --{suggestion}?)" if suggestion else ""
             raise InvalidArgument(f"unknown flag: --{name} of {self._keyword}{hint}")
 
 
 def _unquote(word: str, escape: str) -> str:
     """Remove quotes and escapes, leaving variables unexpanded."""
-    found, quote, position = "", "", 0
+    result, quote, position = "", "", 0
     while position < len(word):
         char = word[position]
         position += 1
         if char == escape and quote != "'" and word[position : position + 1] in ('"', "'", escape, " "):
-            found, position = found + word[position], position + 1
+            result, position = result + word[position], position + 1
         elif char == quote:
             quote = ""
         elif char in "\"'" and not quote:
             quote = char
         else:
-            found += char
-    return found
+            result += char
+    return result
 
 
 def parse_run_mount(text: str) -> RunMount:
     """Parse the value of one `--mount` flag. Raises InvalidArgument."""
-    given: dict[str, str | None] = {}
+    options: dict[str, str | None] = {}
     for field in _split_fields(text):
         name, equals, value = field.partition("=")
         name = _ALIASES.get(name.lower(), name.lower())
         if not equals and name not in _BOOLEAN_KEYS:
             raise InvalidArgument(f"invalid field '{field}' must be a key=value pair in --mount={text}")
-        given[name] = value if equals else None
-    kind = (given.get("type") or "bind").lower()
+        options[name] = value if equals else None
+    kind = (options.get("type") or "bind").lower()
     if kind not in _KEYS_BY_MOUNT_TYPE:
         raise InvalidArgument(f"unsupported mount type {kind!r}: use bind, cache, tmpfs, secret or ssh")
-    if unknown := sorted(set(given) - _KEYS_BY_MOUNT_TYPE[kind]):
+    if unknown := sorted(set(options) - _KEYS_BY_MOUNT_TYPE[kind]):
         raise InvalidArgument(f"unexpected key '{unknown[0]}' for mount type '{kind}'")
-    return _validate_mount(kind, given, text)
+    return _validate_mount(kind, options, text)
 
 
-def _validate_mount(kind: str, given: Mapping[str, str | None], text: str) -> RunMount:
-    source, id = given.get("source") or "", given.get("id") or ""
+def _validate_mount(kind: str, options: Mapping[str, str | None], text: str) -> RunMount:
+    source, id = options.get("source") or "", options.get("id") or ""
     if kind == "secret" and source and id:
         raise InvalidArgument(f"a secret is named by its id or by its source, not by both, in --mount={text}")
     mount = RunMount(
         kind=kind,
         source="" if kind == "secret" else source,
-        target=given.get("target") or "",
-        origin="" if kind == "tmpfs" else given.get("from") or "",
+        target=options.get("target") or "",
+        origin="" if kind == "tmpfs" else options.get("from") or "",
         id=id or (source if kind == "secret" else ""),
-        read_only=_read_only(given),
-        sharing=(given.get("sharing") or "shared").lower(),
-        required=_parse_bool(given, "required"),
-        env=given.get("env"),
-        mode=given.get("mode") or "",
-        uid=given.get("uid") or "",
-        gid=given.get("gid") or "",
-        size=given.get("size") or "",
+        read_only=_read_only(options),
+        sharing=(options.get("sharing") or "shared").lower(),
+        required=_parse_bool(options, "required"),
+        env=options.get("env"),
+        mode=options.get("mode") or "",
+        uid=options.get("uid") or "",
+        gid=options.get("gid") or "",
+        size=options.get("size") or "",
     )
     if mount.sharing not in ("shared", "private", "locked"):
         raise InvalidArgument(f"unsupported sharing value {mount.sharing!r}: use shared, private or locked")
@@ -131,16 +131,16 @@ def _validate_mount(kind: str, given: Mapping[str, str | None], text: str) -> Ru
     return mount
 
 
-def _read_only(given: Mapping[str, str | None]) -> bool | None:
-    if "readonly" in given:
-        return _parse_bool(given, "readonly")
-    return not _parse_bool(given, "readwrite") if "readwrite" in given else None
+def _read_only(options: Mapping[str, str | None]) -> bool | None:
+    if "readonly" in options:
+        return _parse_bool(options, "readonly")
+    return not _parse_bool(options, "readwrite") if "readwrite" in options else None
 
 
-def _parse_bool(given: Mapping[str, str | None], name: str) -> bool:
-    if name not in given:
+def _parse_bool(options: Mapping[str, str | None], name: str) -> bool:
+    if name not in options:
         return False
-    text = (given[name] or "true").lower()
+    text = (options[name] or "true").lower()
     if text not in ("true", "1", "false", "0"):
         raise InvalidArgument(f"invalid value for {name}: {text}")
     return text in ("true", "1")
@@ -157,4 +157,4 @@ def _split_fields(text: str) -> Sequence[str]:
             field = ""
         else:
             field += char
-    return [one.strip() for one in [*fields, field]]
+    return [part.strip() for part in [*fields, field]]

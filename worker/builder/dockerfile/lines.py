@@ -65,18 +65,18 @@ def split_lines(text: str) -> tuple[Directives, list[LogicalLine]]:
 
 
 def _parse_directives(lines: Sequence[str]) -> Directives:
-    found: dict[str, str] = {}
+    values: dict[str, str] = {}
     for number, line in enumerate(lines, 1):
         match = _DIRECTIVE.fullmatch(line.strip())
         name = match[1].lower() if match else ""
         if match is None or name not in Directives.__struct_fields__:
             break
-        if name in found:
+        if name in values:
             raise parse_error(number, f"only one {name} parser directive can be used")
-        found[name] = match[2]
-    if found.get("escape", "\\") not in ("\\", "`"):
-        raise InvalidArgument(f"invalid escape token {found['escape']!r}: it must be a backslash or a backtick")
-    return Directives(**found)
+        values[name] = match[2]
+    if values.get("escape", "\\") not in ("\\", "`"):
+        raise InvalidArgument(f"invalid escape token {values['escape']!r}: it must be a backslash or a backtick")
+    return Directives(**values)
 
 
 def _logical_lines(lines: Sequence[str], escape: str) -> Iterator[LogicalLine]:
@@ -89,10 +89,10 @@ def _logical_lines(lines: Sequence[str], escape: str) -> Iterator[LogicalLine]:
         position += 1
         while text and (match := continued.fullmatch(text)):
             text = match[1] or ""
-            more, position = _next_continuation(lines, position)
-            if more is None:
+            continuation, position = _next_continuation(lines, position)
+            if continuation is None:
                 break
-            text += more
+            text += continuation
             if not text:
                 break
         if text.strip():
@@ -121,9 +121,9 @@ def _split_keyword(text: str, number: int) -> LogicalLine:
 
 
 def _read_heredocs(line: LogicalLine, lines: Sequence[str], position: int, escape: str) -> tuple[LogicalLine, int]:
-    wanted = list(_heredoc_markers(line, escape))
-    found = []
-    for heredoc in wanted:
+    markers = list(_heredoc_markers(line, escape))
+    heredocs = []
+    for heredoc in markers:
         body: list[str] = []
         while position < len(lines):
             text = lines[position]
@@ -133,8 +133,8 @@ def _read_heredocs(line: LogicalLine, lines: Sequence[str], position: int, escap
             body.append(text + "\n")
         else:
             raise parse_error(line.number, f"unterminated heredoc: no line is {heredoc.name!r}")
-        found.append(msgspec.structs.replace(heredoc, data="".join(body)))
-    return msgspec.structs.replace(line, heredocs=tuple(found)), position
+        heredocs.append(msgspec.structs.replace(heredoc, data="".join(body)))
+    return msgspec.structs.replace(line, heredocs=tuple(heredocs)), position
 
 
 def _heredoc_markers(line: LogicalLine, escape: str) -> Iterator[Heredoc]:
@@ -163,21 +163,21 @@ def split_words(text: str, escape: str) -> list[str]:
     """Split on whitespace, preserving quotes and escapes."""
     words: list[str] = []
     word, quote, position = "", "", 0
-    inside = False
+    in_word = False
     while position < len(text):
         char = text[position]
         position += 1
         if char == escape and quote != "'" and position < len(text):
             word += char + text[position]
-            position, inside = position + 1, True
+            position, in_word = position + 1, True
         elif quote:
             word += char
             quote = "" if char == quote else quote
         elif char.isspace():
-            if inside:
+            if in_word:
                 words.append(word)
-            word, inside = "", False
+            word, in_word = "", False
         else:
-            word, inside = word + char, True
+            word, in_word = word + char, True
             quote = char if char in "\"'" else ""
-    return [*words, word] if inside else words
+    return [*words, word] if in_word else words

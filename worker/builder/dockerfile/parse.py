@@ -38,8 +38,8 @@ def parse_dockerfile(text: str) -> Dockerfile:
     check_syntax_directive(directives.syntax)
     parsed = [parse_line(line, directives.escape) for line in lines]
     if not parsed:
-        what = "is a file with no instructions" if text else "cannot be empty"
-        raise InvalidArgument(f"the Dockerfile {what}: it begins with FROM")
+        problem = "is a file with no instructions" if text else "cannot be empty"
+        raise InvalidArgument(f"the Dockerfile {problem}: it begins with FROM")
     return Dockerfile(directives, parsed)
 
 
@@ -59,9 +59,10 @@ def check_syntax_directive(image: str) -> None:
 def parse_line(line: LogicalLine, escape: str) -> Instruction:
     parser = _PARSERS.get(line.keyword)
     if parser is None:
-        near = closest_match(line.keyword, _PARSERS)
+        suggestion = closest_match(line.keyword, _PARSERS)
         raise parse_error(
-            line.number, f"unknown instruction: {line.keyword}" + (f" (did you mean {near}?)" if near else "")
+            line.number,
+            f"unknown instruction: {line.keyword}" + (f" (did you mean {suggestion}?)" if suggestion else ""),
         )
     try:
         return parser(InstructionArgs(line, escape))
@@ -71,11 +72,11 @@ def parse_line(line: LogicalLine, escape: str) -> Instruction:
         raise parse_error(line.number, error.message) from None
 
 
-def _parse_from(given: InstructionArgs) -> Instruction:
-    assert given.flags is not None
-    platform = given.flags.pop_value("platform")
-    given.flags.reject_unknown()
-    words = given.tokens()
+def _parse_from(args: InstructionArgs) -> Instruction:
+    assert args.flags is not None
+    platform = args.flags.pop_value("platform")
+    args.flags.reject_unknown()
+    words = args.tokens()
     if len(words) not in (1, 3) or (len(words) == 3 and words[1].lower() != "as"):
         raise InvalidArgument("FROM requires either one argument, or three: FROM <source> [AS <name>]")
     name = words[2].lower() if len(words) == 3 else ""
@@ -83,23 +84,23 @@ def _parse_from(given: InstructionArgs) -> Instruction:
         raise InvalidArgument(
             f"invalid name for build stage: {words[2]!r}, name can't start with a number or contain symbols"
         )
-    return ins.From(image=words[0], name=name, platform=platform, **given.common_fields)
+    return ins.From(image=words[0], name=name, platform=platform, **args.common_fields)
 
 
-def _parse_arg(given: InstructionArgs) -> Instruction:
-    given.require_text()
+def _parse_arg(args: InstructionArgs) -> Instruction:
+    args.require_text()
     pairs = []
-    for word in given.tokens():
+    for word in args.tokens():
         name, equals, value = word.partition("=")
         if not name:
             raise InvalidArgument("ARG names can not be blank")
         pairs.append((name, value if equals else None))
-    return ins.Arg(pairs=tuple(pairs), **given.common_fields)
+    return ins.Arg(pairs=tuple(pairs), **args.common_fields)
 
 
-def _parse_run(given: InstructionArgs) -> Instruction:
-    assert given.flags is not None
-    flags = given.flags
+def _parse_run(args: InstructionArgs) -> Instruction:
+    assert args.flags is not None
+    flags = args.flags
     if (security := flags.pop_value("security")) not in ("", "sandbox"):
         raise Unsupported(
             f"RUN --security={security} is not supported: commands always run with a container's own rights"
@@ -111,15 +112,15 @@ def _parse_run(given: InstructionArgs) -> Instruction:
     if network not in ("", "default", "none", "host"):
         raise InvalidArgument(f"invalid network mode {network!r} for RUN: use default, none or host")
     flags.reject_unknown()
-    given.require_text()
+    args.require_text()
     return ins.Run(
-        command=given.command(), mounts=mounts, network=network, heredocs=given.line.heredocs, **given.common_fields
+        command=args.command(), mounts=mounts, network=network, heredocs=args.line.heredocs, **args.common_fields
     )
 
 
-def _parse_copy(given: InstructionArgs) -> Instruction:
-    assert given.flags is not None
-    flags, adds = given.flags, given.line.keyword == "ADD"
+def _parse_copy(args: InstructionArgs) -> Instruction:
+    assert args.flags is not None
+    flags, adds = args.flags, args.line.keyword == "ADD"
     fields: dict[str, Any] = {
         "owner": flags.pop_value("chown"),
         "mode": flags.pop_value("chmod"),
@@ -134,37 +135,37 @@ def _parse_copy(given: InstructionArgs) -> Instruction:
         if "$" in str(fields["origin"]):
             raise InvalidArgument("'--from' doesn't support variable expansion, define alias stage instead")
     flags.reject_unknown()
-    exact = given.json_form()
-    words = given.tokens() if exact is None else exact
+    json_words = args.json_form()
+    words = args.tokens() if json_words is None else json_words
     if len(words) < 2:
-        raise InvalidArgument(f"{given.line.keyword} requires at least two arguments: the sources and the destination")
+        raise InvalidArgument(f"{args.line.keyword} requires at least two arguments: the sources and the destination")
     return ins.Copy(
         sources=tuple(words[:-1]), destination=words[-1], adds=adds,
-        heredocs=given.line.heredocs, **fields, **given.common_fields,
+        heredocs=args.line.heredocs, **fields, **args.common_fields,
     )  # fmt: skip
 
 
-def _parse_healthcheck(given: InstructionArgs) -> Instruction:
-    assert given.flags is not None
-    times: dict[str, Any] = {
-        _HEALTHCHECK_DURATIONS[name]: _parse_duration_flag(given.flags.pop_value(name), name)
+def _parse_healthcheck(args: InstructionArgs) -> Instruction:
+    assert args.flags is not None
+    durations: dict[str, Any] = {
+        _HEALTHCHECK_DURATIONS[name]: _parse_duration_flag(args.flags.pop_value(name), name)
         for name in _HEALTHCHECK_DURATIONS
     }
-    retries = given.flags.pop_value("retries") or "0"
+    retries = args.flags.pop_value("retries") or "0"
     if not retries.isdigit():
         raise InvalidArgument(f"--retries: {retries!r} is no number")
-    given.flags.reject_unknown()
-    kind, _, given.text = given.require_text().partition(" ")
-    given.text = given.text.strip()
+    args.flags.reject_unknown()
+    kind, _, args.text = args.require_text().partition(" ")
+    args.text = args.text.strip()
     if kind.upper() == "NONE":
-        if given.text:
+        if args.text:
             raise InvalidArgument("HEALTHCHECK NONE takes no arguments")
-        return ins.Healthcheck(command=None, **given.common_fields)
+        return ins.Healthcheck(command=None, **args.common_fields)
     if kind.upper() != "CMD":
         raise InvalidArgument(f"unknown type {kind!r} in HEALTHCHECK (try CMD)")
-    if not given.text:
+    if not args.text:
         raise InvalidArgument("missing command after HEALTHCHECK CMD")
-    return ins.Healthcheck(command=given.command(), retries=int(retries), **times, **given.common_fields)
+    return ins.Healthcheck(command=args.command(), retries=int(retries), **durations, **args.common_fields)
 
 
 def _parse_duration_flag(text: str, name: str) -> int:
@@ -177,33 +178,33 @@ def _parse_duration_flag(text: str, name: str) -> int:
     return nanoseconds
 
 
-def _parse_onbuild(given: InstructionArgs) -> Instruction:
-    keyword, _, rest = given.require_text().partition(" ")
+def _parse_onbuild(args: InstructionArgs) -> Instruction:
+    keyword, _, rest = args.require_text().partition(" ")
     if keyword.upper() in _FORBIDDEN_TRIGGERS:
         raise InvalidArgument(f"{keyword.upper()} isn't allowed as an ONBUILD trigger")
-    known = keyword.upper() in _PARSERS  # the builder that runs the trigger may support other keywords
-    line = msgspec.structs.replace(given.line, keyword=keyword.upper() if known else keyword, rest=rest.strip())
-    if known:
-        parse_line(line, given.escape)
+    supported = keyword.upper() in _PARSERS  # the builder that runs the trigger may support other keywords
+    line = msgspec.structs.replace(args.line, keyword=keyword.upper() if supported else keyword, rest=rest.strip())
+    if supported:
+        parse_line(line, args.escape)
     return ins.OnBuild(
-        trigger="\n".join([line.text, *(doc.data + doc.name for doc in line.heredocs)]), **given.common_fields
+        trigger="\n".join([line.text, *(doc.data + doc.name for doc in line.heredocs)]), **args.common_fields
     )
 
 
-def _parse_shell(given: InstructionArgs) -> Instruction:
-    words = given.json_form()
+def _parse_shell(args: InstructionArgs) -> Instruction:
+    words = args.json_form()
     if not words:
         raise InvalidArgument("SHELL requires the arguments to be in JSON form")
-    return ins.Shell(words=tuple(words), **given.common_fields)
+    return ins.Shell(words=tuple(words), **args.common_fields)
 
 
-def _parse_volume(given: InstructionArgs) -> Instruction:
-    given.require_text()
-    words = given.json_form()
-    paths = given.tokens() if words is None else words
+def _parse_volume(args: InstructionArgs) -> Instruction:
+    args.require_text()
+    words = args.json_form()
+    paths = args.tokens() if words is None else words
     if not paths or not all(paths):
         raise InvalidArgument("VOLUME specified can not be an empty string")
-    return ins.Volume(paths=tuple(paths), **given.common_fields)
+    return ins.Volume(paths=tuple(paths), **args.common_fields)
 
 
 _PARSERS: dict[str, Callable[[InstructionArgs], Instruction]] = {

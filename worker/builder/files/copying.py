@@ -39,10 +39,10 @@ def copy_sources(job: dict[str, Any]) -> None:
             raise InvalidArgument(
                 "When using COPY with more than one source file, the destination must be a directory and end with a /"
             )
-        folder = path.endswith("/") or not all(one.includes_top for one in sources)
-        work = _Copier(job, root, CopyTarget(root, path, folder=folder))
-        for one in sources:
-            work.copy_source(one)
+        is_dir = path.endswith("/") or not all(item.includes_top for item in sources)
+        copier = _Copier(job, root, CopyTarget(root, path, folder=is_dir))
+        for item in sources:
+            copier.copy_source(item)
 
 
 class _Copier:
@@ -54,23 +54,23 @@ class _Copier:
         self._mode: ModeChange | None = parse_mode(job["mode"]) if job["mode"] else None
         self._excluded = IgnoreMatcher(job["exclude"]) if job.get("exclude") else None
 
-    def copy_source(self, one: ResolvedSource) -> None:
-        if self._job.get("unpack") is not False and not one.source.folder and self._unpack(one):
+    def copy_source(self, item: ResolvedSource) -> None:
+        if self._job.get("unpack") is not False and not item.source.folder and self._unpack(item):
             return
-        name = self._destination(one)
-        with self._applier(self._root, keep_kind=True) as applier:
-            applier.extract_entries(self._target.missing_directories(name.rpartition("/")[0], self._owner or (0, 0)))
-            if not one.includes_top:
-                made = self._target.missing_directories(name, self._owner or (0, 0))
-                applier.extract_entries((self._adjust_copied_entry(entry), data) for entry, data in made)
-            entries = SourceTree(one.root, one.source, name, self._excluded).entries(top=one.includes_top)
-            applier.extract_entries((self._adjust_copied_entry(entry), data) for entry, data in entries)
-            applier.finish()
+        name = self._destination(item)
+        with self._applier(self._root, keep_kind=True) as extractor:
+            extractor.extract_entries(self._target.missing_directories(name.rpartition("/")[0], self._owner or (0, 0)))
+            if not item.includes_top:
+                missing = self._target.missing_directories(name, self._owner or (0, 0))
+                extractor.extract_entries((self._adjust_copied_entry(entry), data) for entry, data in missing)
+            entries = SourceTree(item.root, item.source, name, self._excluded).entries(top=item.includes_top)
+            extractor.extract_entries((self._adjust_copied_entry(entry), data) for entry, data in entries)
+            extractor.finish()
 
-    def _destination(self, one: ResolvedSource) -> str:
+    def _destination(self, item: ResolvedSource) -> str:
         """Return the source's destination path in the root file system."""
-        if one.includes_top and (self._target.is_directory or one.kept):
-            return f"{self._target.path}/{one.kept or one.named}".strip("/")
+        if item.includes_top and (self._target.is_directory or item.kept):
+            return f"{self._target.path}/{item.kept or item.named}".strip("/")
         return self._target.path
 
     def _adjust_copied_entry(self, entry: TarEntry) -> TarEntry:
@@ -84,29 +84,29 @@ class _Copier:
     def _applier(self, root: int, *, keep_kind: bool) -> TarExtractor:
         return TarExtractor(root, ExtractOptions(whiteouts=False, keep_kind=keep_kind))
 
-    def _unpack(self, one: ResolvedSource) -> bool:
+    def _unpack(self, item: ResolvedSource) -> bool:
         """Extract an archive into the target. Return False if the file is not an archive."""
-        file = open_in_root(one.root, one.source.path, os.O_RDONLY | os.O_NONBLOCK)
+        fd = open_in_root(item.root, item.source.path, os.O_RDONLY | os.O_NONBLOCK)
         try:
-            if not is_archive(file):
+            if not is_archive(fd):
                 if self._job.get("unpack"):
-                    raise InvalidArgument(f"{one.named!r} is no archive: --unpack cannot extract it")
+                    raise InvalidArgument(f"{item.named!r} is no archive: --unpack cannot extract it")
                 return False
-            with self._applier(self._root, keep_kind=True) as applier:
-                applier.extract_entries(self._target.missing_directories(self._target.path, self._owner or (0, 0)))
-                applier.finish()
-            folder = open_in_root(self._root, self._target.path or ".", _DIR_FLAGS)
+            with self._applier(self._root, keep_kind=True) as extractor:
+                extractor.extract_entries(self._target.missing_directories(self._target.path, self._owner or (0, 0)))
+                extractor.finish()
+            dir_fd = open_in_root(self._root, self._target.path or ".", _DIR_FLAGS)
             try:
-                with self._applier(folder, keep_kind=False) as applier:
-                    applier.extract_entries(
+                with self._applier(dir_fd, keep_kind=False) as extractor:
+                    extractor.extract_entries(
                         (self._adjust_extracted_entry(entry), data)
-                        for entry, data in read_entries(Stream(_read_decompressed(file)))
+                        for entry, data in read_entries(Stream(_read_decompressed(fd)))
                     )
-                    applier.finish()
+                    extractor.finish()
             finally:
-                os.close(folder)
+                os.close(dir_fd)
         finally:
-            os.close(file)
+            os.close(fd)
         return True
 
     def _adjust_extracted_entry(self, entry: TarEntry) -> TarEntry:
@@ -117,18 +117,18 @@ class _Copier:
         return entry
 
 
-def _read_decompressed(file: int) -> Iterator[bytes]:
-    os.lseek(file, 0, os.SEEK_SET)
-    start = os.read(file, CHUNK_SIZE)
-    return decompress(start, iter(lambda: os.read(file, CHUNK_SIZE), b""))
+def _read_decompressed(fd: int) -> Iterator[bytes]:
+    os.lseek(fd, 0, os.SEEK_SET)
+    head = os.read(fd, CHUNK_SIZE)
+    return decompress(head, iter(lambda: os.read(fd, CHUNK_SIZE), b""))
 
 
-def is_archive(file: int) -> bool:
+def is_archive(fd: int) -> bool:
     """Return whether the file is a plain or compressed tar with a valid first header."""
-    start = os.read(file, 16)
-    if not start or (not detect_compression(start) and os.fstat(file).st_size < BLOCK_SIZE):
+    head = os.read(fd, 16)
+    if not head or (not detect_compression(head) and os.fstat(fd).st_size < BLOCK_SIZE):
         return False
     with suppress(InvalidArgument, StopIteration):
-        next(read_entries(Stream(_read_decompressed(file))))
+        next(read_entries(Stream(_read_decompressed(fd))))
         return True
     return False

@@ -44,20 +44,20 @@ class FileMetadata(NamedTuple):
         return stat.S_ISREG(self.mode) and not self.link and self.size > 0
 
 
-def read_listing(listing: bytes, client: str, known: Mapping[bytes, FileMetadata]) -> dict[bytes, FileMetadata]:
-    """Return the files in order, keyed by their encoded descriptions. Those in `known` are not parsed again.
+def read_listing(listing: bytes, client: str, cached: Mapping[bytes, FileMetadata]) -> dict[bytes, FileMetadata]:
+    """Return the files in order, keyed by their encoded descriptions. Those in `cached` are not parsed again.
 
     No path can escape the root: each parent must be a directory listed earlier, never a link. Raises InvalidArgument.
     """
-    read, found, modes = _READERS[client], {}, {"": stat.S_IFDIR}
+    read, items, modes = _READERS[client], {}, {"": stat.S_IFDIR}
     try:
         for description in decode_records(listing):
-            item = found[description] = known.get(description) or read(description)
+            item = items[description] = cached.get(description) or read(description)
             _validate_item(item, modes)
             modes[item.path] = item.mode
     except (ValueError, IndexError, KeyError, TypeError, AttributeError, OverflowError) as error:
         raise InvalidArgument(f"the client sent a list of files that cannot be read: {error}") from None
-    return found
+    return items
 
 
 def _validate_item(item: FileMetadata, modes: Mapping[str, int]) -> None:
@@ -103,11 +103,11 @@ def _fields_by_number(message: bytes) -> dict[int, Any]:
     return {number: value for number, _, value in iter_fields(message)}
 
 
-def _from_go_mode(go: int) -> int:
-    if go <= 0o777:
-        return stat.S_IFREG | go
-    kind = next((kind for bit, kind in _GO_FILE_TYPES if go & bit), stat.S_IFREG)
-    return kind | go & 0o777 | sum(special for bit, special in _GO_SPECIAL_BITS if go & bit)
+def _from_go_mode(go_mode: int) -> int:
+    if go_mode <= 0o777:
+        return stat.S_IFREG | go_mode
+    kind = next((kind for bit, kind in _GO_FILE_TYPES if go_mode & bit), stat.S_IFREG)
+    return kind | go_mode & 0o777 | sum(special for bit, special in _GO_SPECIAL_BITS if go_mode & bit)
 
 
 _READERS: dict[str, Callable[[bytes], FileMetadata]] = {"shoal": _parse_shoal_item, "buildkit": _parse_buildkit_item}

@@ -38,10 +38,10 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 def _unpack(job: Job, chunks: Iterator[bytes]) -> None:
     root = os.open(job["folder"], _DIR_FLAGS)
     try:
-        with TarExtractor(root, ExtractOptions(whiteouts=False, max_bytes=job["max_bytes"])) as applier:
+        with TarExtractor(root, ExtractOptions(whiteouts=False, max_bytes=job["max_bytes"])) as extractor:
             entries = read_entries(TarSource(decompress(read_magic(chunks), chunks)))
-            applier.extract_entries((_confine_entry(entry), data) for entry, data in entries)
-            applier.finish()
+            extractor.extract_entries((_confine_entry(entry), data) for entry, data in entries)
+            extractor.finish()
     finally:
         os.close(root)
 
@@ -62,13 +62,13 @@ def _read_frames(stdin: BinaryIO) -> Iterator[bytes]:
 
 
 def _pack(job: Job) -> Job:
-    folder = os.open(job["upper"], _DIR_FLAGS)
+    dir_fd = os.open(job["upper"], _DIR_FLAGS)
     try:
         diff_id, digest, size = pack_layer(
-            assemble_archive(TarPacker(whiteouts=True).pack_tree(folder, "")), Path(job["blob"])
+            assemble_archive(TarPacker(whiteouts=True).pack_tree(dir_fd, "")), Path(job["blob"])
         )
     finally:
-        os.close(folder)
+        os.close(dir_fd)
     return {"diff_id": diff_id, "digest": digest, "blob_size": size, "size": disk_usage(Path(job["upper"]))}
 
 
@@ -77,14 +77,14 @@ def _merge(job: Job) -> None:
     root = os.open(job["root"], _DIR_FLAGS)
     try:
         for upper in job["uppers"]:
-            folder = os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            dir_fd = os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
-                with TarExtractor(root, ExtractOptions(removing=True)) as applier:
-                    applier.extract(
-                        TarSource(assemble_archive(TarPacker(whiteouts=True, sparse=True).pack_tree(folder, "")))
+                with TarExtractor(root, ExtractOptions(removing=True)) as extractor:
+                    extractor.extract(
+                        TarSource(assemble_archive(TarPacker(whiteouts=True, sparse=True).pack_tree(dir_fd, "")))
                     )
             finally:
-                os.close(folder)
+                os.close(dir_fd)
     finally:
         os.close(root)
 
@@ -92,27 +92,27 @@ def _merge(job: Job) -> None:
 def apply_dockerignore(job: dict[str, Any]) -> None:
     """Remove the files under job["root"] that the .dockerignore lines job["patterns"] exclude."""
     ignore = IgnoreMatcher(job["patterns"])
-    folder = os.open(job["root"], os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    dir_fd = os.open(job["root"], os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        _remove_excluded(folder, "", ignore)
+        _remove_excluded(dir_fd, "", ignore)
     finally:
-        os.close(folder)
+        os.close(dir_fd)
 
 
-def _remove_excluded(folder: int, path: str, ignore: IgnoreMatcher) -> None:
-    for base in os.listdir(folder):
-        inside = f"{path}/{base}" if path else base
-        is_folder = stat.S_ISDIR(os.stat(base, dir_fd=folder, follow_symlinks=False).st_mode)
-        excluded = ignore.excludes(inside)
-        if not is_folder:
+def _remove_excluded(dir_fd: int, path: str, ignore: IgnoreMatcher) -> None:
+    for base in os.listdir(dir_fd):
+        child_path = f"{path}/{base}" if path else base
+        is_dir = stat.S_ISDIR(os.stat(base, dir_fd=dir_fd, follow_symlinks=False).st_mode)
+        excluded = ignore.excludes(child_path)
+        if not is_dir:
             if excluded:
-                os.unlink(base, dir_fd=folder)
+                os.unlink(base, dir_fd=dir_fd)
             continue
-        child = os.open(base, _DIR_FLAGS, dir_fd=folder)
+        child = os.open(base, _DIR_FLAGS, dir_fd=dir_fd)
         try:
-            _remove_excluded(child, inside, ignore)
+            _remove_excluded(child, child_path, ignore)
             if excluded and not os.listdir(child):
-                os.rmdir(base, dir_fd=folder)
+                os.rmdir(base, dir_fd=dir_fd)
         finally:
             os.close(child)
 
@@ -133,10 +133,10 @@ _STREAMING_JOBS: dict[str, Callable[[Job, Iterator[bytes]], Any]] = {"unpack": _
 
 
 def _run_job(job: Job, stdin: BinaryIO) -> Job:
-    fed = _STREAMING_JOBS.get(job["do"])
-    chunks = _read_frames(stdin) if fed else iter(())
+    streaming = _STREAMING_JOBS.get(job["do"])
+    chunks = _read_frames(stdin) if streaming else iter(())
     try:
-        return {"ok": fed(job, chunks) if fed else _JOBS[job["do"]](job)}
+        return {"ok": streaming(job, chunks) if streaming else _JOBS[job["do"]](job)}
     except (ShoalError, OSError) as error:
         return error_response(error)
     finally:

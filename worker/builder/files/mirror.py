@@ -64,38 +64,38 @@ def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
     If the transfer lacks needed contents, change nothing and return {"wanted": file numbers}. job["now"] is a time in nanoseconds
     from before any content was requested.
     """
-    folder, source, now = Path(job["folder"]), TarSource(chunks), job["now"]
+    directory, source, now = Path(job["folder"]), TarSource(chunks), job["now"]
     listing, offered = _read_record(source), _unpack_numbers(_read_record(source))
-    digest, state = hashlib.sha256(job["client"].encode() + listing).digest(), _load_state(folder)
+    digest, state = hashlib.sha256(job["client"].encode() + listing).digest(), _load_state(directory)
     if digest == state.listing:
         plan = _UpdatePlan({}, state.doubted | state.on_top)
     else:
-        known = _load_items(folder) if state.listing else {}
-        plan = _plan_update(known, read_listing(listing, job["client"], known), state)
-    wanted = plan.new.keys() | plan.again.keys()
-    if not wanted <= offered:
-        return {"wanted": sorted(wanted)}
-    if wanted or plan.after is not None:
+        cached = _load_items(directory) if state.listing else {}
+        plan = _plan_update(cached, read_listing(listing, job["client"], cached), state)
+    needed = plan.new.keys() | plan.again.keys()
+    if not needed <= offered:
+        return {"wanted": sorted(needed)}
+    if needed or plan.after is not None:
         try:
-            state = _apply_plan(folder, plan, state, _read_chunks(source, offered), now)._replace(listing=digest)
-            _save_state(folder, state)
+            state = _apply_plan(directory, plan, state, _read_chunks(source, offered), now)._replace(listing=digest)
+            _save_state(directory, state)
         except BaseException:
-            _clear(folder)  # now useless, and it may be what filled the disk
+            _clear(directory)  # now useless, and it may be what filled the disk
             raise
-    return {"files": str(folder / "files"), "identity": state.identity}
+    return {"files": str(directory / "files"), "identity": state.identity}
 
 
 def size(job: dict[str, Any]) -> int:
     """Return the size in bytes of the mirror in job["folder"]."""
-    folder = Path(job["folder"])
-    return _load_state(folder).size or disk_usage(folder)
+    directory = Path(job["folder"])
+    return _load_state(directory).size or disk_usage(directory)
 
 
 def _plan_update(
-    known: Mapping[bytes, FileMetadata], after: dict[bytes, FileMetadata], state: _MirrorState
+    cached: Mapping[bytes, FileMetadata], after: dict[bytes, FileMetadata], state: _MirrorState
 ) -> _UpdatePlan:
-    before = {item.path: item for item in known.values()}
-    doubted = {item.path for item in state.doubted.values()}
+    before = {item.path: item for item in cached.values()}
+    unreliable = {item.path for item in state.doubted.values()}
     changed, new, same = {""}, {}, {}
     for number, item in enumerate(after.values()):
         if before.get(item.path) != item:
@@ -104,52 +104,54 @@ def _plan_update(
                 new[number] = item
         elif item.has_content and not item.stamp:
             same[number] = item
-    again = {number: item for number, item in same.items() if item.path in doubted}
-    return _UpdatePlan(new, again | _possibly_replaced(same, changed), before, after)
+    recheck = {number: item for number, item in same.items() if item.path in unreliable}
+    return _UpdatePlan(new, recheck | _possibly_replaced(same, changed), before, after)
 
 
-def _possibly_replaced(files: FilesByNumber, folders: set[str]) -> FilesByNumber:
+def _possibly_replaced(files: FilesByNumber, directories: set[str]) -> FilesByNumber:
     """Return the small files directly in these directories, which may have been replaced unnoticed.
 
     If a file is replaced by one with the same size and mtime, BuildKit clients reveal that only through the parent's mtime, and
     they report nothing about the root directory. Files from one checkout or archive often share an mtime.
     """
     small = (
-        one for one in files.items() if one[1].size <= _MAX_RECHECK_SIZE and one[1].path.rpartition("/")[0] in folders
+        pair
+        for pair in files.items()
+        if pair[1].size <= _MAX_RECHECK_SIZE and pair[1].path.rpartition("/")[0] in directories
     )
     return dict(islice(small, _MAX_RECHECKED))
 
 
 def _apply_plan(
-    folder: Path, plan: _UpdatePlan, state: _MirrorState, pieces: Iterator[tuple[int, bytes]], now: int
+    directory: Path, plan: _UpdatePlan, state: _MirrorState, chunks: Iterator[tuple[int, bytes]], now: int
 ) -> _MirrorState:
-    (folder / "state").unlink(missing_ok=True)
+    (directory / "state").unlink(missing_ok=True)
     if not state.listing:
-        _clear(folder)
-        (folder / "files").mkdir(mode=0o755)
+        _clear(directory)
+        (directory / "files").mkdir(mode=0o755)
     with ExitStack() as stack:
-        root = os.open(folder / "files", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        root = os.open(directory / "files", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         stack.callback(os.close, root)
-        contents = stack.enter_context(ContentWriter(root, plan.new, plan.again))
+        writer = stack.enter_context(ContentWriter(root, plan.new, plan.again))
         if plan.before is None or plan.after is None:
-            contents.write_chunks(pieces)
+            writer.write_chunks(chunks)
         else:
             update_tree(root, plan.before, plan.after.values())
-            contents.write_chunks(pieces)
+            writer.write_chunks(chunks)
             finalize_tree(root, plan.after.values())
-            state = _save_items(folder, plan.after)
+            state = _save_items(directory, plan.after)
     fetched = (plan.new | plan.again).items()
-    doubted = {
+    unreliable = {
         number: item
         for number, item in fetched
-        if number in contents.size_mismatches or _has_unreliable_metadata(item, now)
+        if number in writer.size_mismatches or _has_unreliable_metadata(item, now)
     }
-    identity = state.identity if state.identity and not contents.content_changed else os.urandom(16).hex()
-    return state._replace(identity=identity, doubted=doubted)
+    identity = state.identity if state.identity and not writer.content_changed else os.urandom(16).hex()
+    return state._replace(identity=identity, doubted=unreliable)
 
 
-def _save_items(folder: Path, items: dict[bytes, FileMetadata]) -> _MirrorState:
-    (folder / "items").write_bytes(marshal.dumps(_to_tuples(items)))
+def _save_items(directory: Path, items: dict[bytes, FileMetadata]) -> _MirrorState:
+    (directory / "items").write_bytes(marshal.dumps(_to_tuples(items)))
     files = {number: item for number, item in enumerate(items.values()) if item.has_content}
     unstamped = {number: item for number, item in files.items() if not item.stamp}
     return _MirrorState(size=sum(item.size for item in files.values()), on_top=_possibly_replaced(unstamped, {""}))
@@ -160,13 +162,13 @@ def _has_unreliable_metadata(item: FileMetadata, now: int) -> bool:
     return not item.stamp and (item.mtime < _MIN_REAL_MTIME or not is_timestamp_reliable(item.mtime, now))
 
 
-def _clear(folder: Path) -> None:
+def _clear(directory: Path) -> None:
     for name in ("state", "items"):
-        (folder / name).unlink(missing_ok=True)
-    if (folder / "files").exists():
+        (directory / name).unlink(missing_ok=True)
+    if (directory / "files").exists():
         from shutil import rmtree  # rarely needed and slow to import
 
-        rmtree(folder / "files")
+        rmtree(directory / "files")
 
 
 def _read_exactly(source: TarSource, count: int) -> bytes:
@@ -188,13 +190,13 @@ def _unpack_numbers(data: bytes) -> set[int]:
 
 def _read_chunks(source: TarSource, numbers: set[int]) -> Iterator[tuple[int, bytes]]:
     """Yield (file number, data) until all these files are complete."""
-    left = set(numbers)
-    while left:
+    pending = set(numbers)
+    while pending:
         number, length = CHUNK_HEADER.unpack(_read_exactly(source, CHUNK_HEADER.size))
-        if number not in left:
+        if number not in pending:
             raise InvalidArgument("the client sent the content of a file that it was not asked for")
         if not length:
-            left.remove(number)
+            pending.remove(number)
         yield number, _read_exactly(source, length) if length else b""
 
 
@@ -207,17 +209,17 @@ def _from_tuples(plain: dict[Any, tuple[Any, ...]]) -> dict[Any, FileMetadata]:
     return dict(zip(plain, map(FileMetadata._make, plain.values()), strict=True))
 
 
-def _load_items(folder: Path) -> dict[bytes, FileMetadata]:
-    return _from_tuples(marshal.loads((folder / "items").read_bytes()))
+def _load_items(directory: Path) -> dict[bytes, FileMetadata]:
+    return _from_tuples(marshal.loads((directory / "items").read_bytes()))
 
 
-def _load_state(folder: Path) -> _MirrorState:
+def _load_state(directory: Path) -> _MirrorState:
     try:
-        listing, identity, size, doubted, on_top = marshal.loads((folder / "state").read_bytes())
+        listing, identity, size, doubted, on_top = marshal.loads((directory / "state").read_bytes())
         return _MirrorState(listing, identity, size, _from_tuples(doubted), _from_tuples(on_top))
     except (FileNotFoundError, EOFError, ValueError, TypeError):  # missing or truncated
         return _MirrorState()
 
 
-def _save_state(folder: Path, state: _MirrorState) -> None:
-    (folder / "state").write_bytes(marshal.dumps((*state[:3], _to_tuples(state.doubted), _to_tuples(state.on_top))))
+def _save_state(directory: Path, state: _MirrorState) -> None:
+    (directory / "state").write_bytes(marshal.dumps((*state[:3], _to_tuples(state.doubted), _to_tuples(state.on_top))))

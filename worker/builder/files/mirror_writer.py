@@ -19,12 +19,12 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 def update_tree(root: int, before: Mapping[str, FileMetadata], after: Collection[FileMetadata]) -> None:
     """Remove changed and deleted entries, and create those that need no content. `before` is keyed by path, parents first."""
-    staying = {item.path for item in after if _can_keep(before.get(item.path), item)}
-    for old in reversed([old for path, old in before.items() if path not in staying]):
+    unchanged = {item.path for item in after if _can_keep(before.get(item.path), item)}
+    for old in reversed([old for path, old in before.items() if path not in unchanged]):
         if not stat.S_ISSOCK(old.mode):
             (os.rmdir if stat.S_ISDIR(old.mode) else os.unlink)(old.path, dir_fd=root)
     for item in after:
-        if item.path not in staying:
+        if item.path not in unchanged:
             _create_entry(root, item)
         elif (old := before[item.path]).xattrs != item.xattrs:
             for name, _ in old.xattrs:
@@ -43,8 +43,7 @@ def finalize_tree(root: int, items: Collection[FileMetadata]) -> None:
 
 
 class ContentWriter:
-    """Writes the files in `new`, and compares and updates the existing files in `again`. Use it as a context manager.
-
+    """Writes the files in `new`, and compares and updates those in `existing`. Use it as a context manager.
     `content_changed` is set if an existing file differed. `size_mismatches` holds the files whose size differs from the listing.
     """
 
@@ -60,12 +59,12 @@ class ContentWriter:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for file, _position in self._open_files.values():
-            os.close(file)
+        for fd, _position in self._open_files.values():
+            os.close(fd)
 
-    def write_chunks(self, pieces: Iterable[tuple[int, bytes]]) -> None:
+    def write_chunks(self, chunks: Iterable[tuple[int, bytes]]) -> None:
         """Write (file number, data) chunks. An empty chunk ends its file, and chunks of other files are ignored."""
-        for number, data in pieces:
+        for number, data in chunks:
             if (item := self._new.get(number) or self._existing.get(number)) is None:
                 continue
             if number not in self._open_files:
@@ -77,25 +76,25 @@ class ContentWriter:
                 self._finish_file(number, item)
 
     def _write(self, number: int, data: bytes) -> None:
-        file, position = self._open_files[number]
-        self._open_files[number] = file, position + len(data)
+        fd, position = self._open_files[number]
+        self._open_files[number] = fd, position + len(data)
         if number in self._existing:
-            if os.pread(file, len(data), position) == data:
+            if os.pread(fd, len(data), position) == data:
                 return
             self.content_changed = True
         while data:
-            written = os.pwrite(file, data, position)
+            written = os.pwrite(fd, data, position)
             data, position = data[written:], position + written
 
     def _finish_file(self, number: int, item: FileMetadata) -> None:
-        file, size = self._open_files[number]
+        fd, size = self._open_files[number]
         if size != item.size:
             self.size_mismatches.add(number)
-        if number in self._existing and os.fstat(file).st_size != size:
-            os.ftruncate(file, size)
+        if number in self._existing and os.fstat(fd).st_size != size:
+            os.ftruncate(fd, size)
             self.content_changed = True
         del self._open_files[number]
-        _set_metadata_and_close(file, item)
+        _set_metadata_and_close(fd, item)
 
 
 def _can_keep(old: FileMetadata | None, item: FileMetadata) -> bool:
@@ -125,11 +124,11 @@ def _proc_path(root: int, item: FileMetadata) -> str:
     return f"/proc/self/fd/{root}/{item.path}"
 
 
-def _set_metadata_and_close(file: int, item: FileMetadata) -> None:
+def _set_metadata_and_close(fd: int, item: FileMetadata) -> None:
     try:
-        _set_metadata(file, item)
+        _set_metadata(fd, item)
     finally:
-        os.close(file)
+        os.close(fd)
 
 
 def _set_metadata(file: int | str, item: FileMetadata) -> None:

@@ -19,7 +19,7 @@ def parse_mode(text: str) -> ModeChange:
     """Return a function that maps (mode, is_directory) to the new mode. Raises InvalidArgument."""
     if re.fullmatch(r"0*[0-7]{1,4}", text):
         number = int(text, 8)
-        return lambda _mode, _folder: number
+        return lambda _mode, _is_dir: number
     clauses = [_CLAUSE.fullmatch(part) for part in text.split(",")]
     if not text or None in clauses:
         raise InvalidArgument(
@@ -27,22 +27,22 @@ def parse_mode(text: str) -> ModeChange:
         )
     steps = [(clause[1], *action) for clause in clauses if clause for action in _ACTION.findall(clause[2])]
 
-    def change(mode: int, folder: bool) -> int:
+    def change(mode: int, is_dir: bool) -> int:
         for who, operator, letters in steps:
-            mode = _apply_clause(mode, folder, who, operator, letters)
+            mode = _apply_clause(mode, is_dir, who, operator, letters)
         return mode
 
     return change
 
 
-def _apply_clause(mode: int, folder: bool, who: str, operator: str, letters: str) -> int:
-    mask = 0o7777 if who in ("", "a") or "a" in who else sum(_CLASS_MASKS[one] for one in set(who))
+def _apply_clause(mode: int, is_dir: bool, who: str, operator: str, letters: str) -> int:
+    mask = 0o7777 if who in ("", "a") or "a" in who else sum(_CLASS_MASKS[letter] for letter in set(who))
     if "t" in letters:
         mask |= 0o1000
-    bits = sum(_PERMISSION_BITS[one] for one in set(letters) - {"X"})
-    if "X" in letters and (folder or mode & 0o111):
+    bits = sum(_PERMISSION_BITS[letter] for letter in set(letters) - {"X"})
+    if "X" in letters and (is_dir or mode & 0o111):
         bits |= _PERMISSION_BITS["x"]
     bits &= mask
     if operator == "=":
-        return mode & ~(mask & ~0o6000 if folder else mask) | bits
+        return mode & ~(mask & ~0o6000 if is_dir else mask) | bits
     return mode | bits if operator == "+" else mode & ~bits

@@ -31,17 +31,17 @@ class ResolvedSource(NamedTuple):
 
 def resolve_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedSource]:
     """Resolve a job of the form {"sources": [{"root", "pattern"}], "parents"}. Raises NotFound."""
-    found = []
-    for given in job["sources"]:
-        root = os.open(given["root"], _DIR_FLAGS | os.O_CLOEXEC)
+    resolved = []
+    for spec in job["sources"]:
+        root = os.open(spec["root"], _DIR_FLAGS | os.O_CLOEXEC)
         stack.callback(os.close, root)
         parents = bool(job.get("parents"))
-        above, pivot, _ = given["pattern"].partition("/./")
-        left_out = len([part for part in above.split("/") if part not in ("", ".")]) if pivot else 0
-        for source in find_sources(root, given["pattern"], deep=parents):
-            kept = "/".join(source.path.split("/")[left_out:]) if parents else ""
-            found.append(ResolvedSource(root, source, given.get("name") or os.path.basename(source.path), kept))
-    return found
+        prefix, pivot, _ = spec["pattern"].partition("/./")
+        strip_count = len([part for part in prefix.split("/") if part not in ("", ".")]) if pivot else 0
+        for source in find_sources(root, spec["pattern"], deep=parents):
+            preserved = "/".join(source.path.split("/")[strip_count:]) if parents else ""
+            resolved.append(ResolvedSource(root, source, spec.get("name") or os.path.basename(source.path), preserved))
+    return resolved
 
 
 def digest_sources(job: dict[str, Any]) -> dict[str, Any]:
@@ -52,31 +52,31 @@ def digest_sources(job: dict[str, Any]) -> dict[str, Any]:
     """
     with ExitStack() as stack:
         sources = resolve_sources(job, stack)
-        total = hashlib.sha256()
+        digest = hashlib.sha256()
         excluded = IgnoreMatcher(job["exclude"]) if job.get("exclude") else None
-        for one in sources:
-            total.update(
-                f"{one.named if not one.source.folder else ''}\0{one.kept}\n".encode("utf-8", "surrogateescape")
+        for item in sources:
+            digest.update(
+                f"{item.named if not item.source.folder else ''}\0{item.kept}\n".encode("utf-8", "surrogateescape")
             )
-            for entry, data in SourceTree(one.root, one.source, "", excluded).entries(top=one.includes_top):
-                _hash_entry(total, entry, data, owners=job["owners"])
-        kinds = {"dir" if one.source.folder else "file" for one in sources}
+            for entry, data in SourceTree(item.root, item.source, "", excluded).entries(top=item.includes_top):
+                _hash_entry(digest, entry, data, owners=job["owners"])
+        kinds = {"dir" if item.source.folder else "file" for item in sources}
         return {
-            "digest": total.hexdigest(),
+            "digest": digest.hexdigest(),
             "kind": kinds.pop() if len(sources) == 1 else "multi",
             "count": len(sources),
         }
 
 
-def _hash_entry(total: Any, entry: TarEntry, data: DataReader, *, owners: bool) -> None:
+def _hash_entry(digest: Any, entry: TarEntry, data: DataReader, *, owners: bool) -> None:
     owner = (entry.uid, entry.gid) if owners else ()
     attributes = sorted((name, value) for name, value in entry.xattrs.items())
     size = entry.size if entry.type != DIRECTORY else 0
     mode = 0 if entry.type in (SYMLINK, HARD_LINK) else entry.mode
     head = (entry.name, entry.type, mode, owner, size, entry.link, entry.major, entry.minor, attributes)
-    total.update(repr(head).encode("utf-8", "surrogateescape"))
+    digest.update(repr(head).encode("utf-8", "surrogateescape"))
     if entry.size:
         content = hashlib.sha256()
         for view in data():
             content.update(view)
-        total.update(content.digest())
+        digest.update(content.digest())

@@ -38,8 +38,8 @@ def find_sources(root: int, pattern: str, *, deep: bool = False) -> list[SourceP
     path = "/".join(_normalize_parts(pattern))
     if not re.search(r"[*?\[\\]", path):
         return [_stat_source(root, path, pattern)]
-    found = dict.fromkeys(_glob(root, "", path.split("/"), deep=deep))
-    return [_stat_source(root, one, pattern) for one in found]
+    matches = dict.fromkeys(_glob(root, "", path.split("/"), deep=deep))
+    return [_stat_source(root, match, pattern) for match in matches]
 
 
 def _normalize_parts(path: str) -> list[str]:
@@ -53,34 +53,34 @@ def _normalize_parts(path: str) -> list[str]:
     return parts
 
 
-def _stat_source(root: int, path: str, shown: str) -> SourcePath:
+def _stat_source(root: int, path: str, pattern: str) -> SourcePath:
     try:
-        file = open_in_root(root, path or ".", os.O_PATH)
+        fd = open_in_root(root, path or ".", os.O_PATH)
     except (FileNotFoundError, NotADirectoryError):
         raise NotFound(
-            f"{shown!r}: not found: it is neither in the build context's folder nor in the stage it is taken from"
+            f"{pattern!r}: not found: it is neither in the build context's folder nor in the stage it is taken from"
         ) from None
     try:
-        return SourcePath(path, stat.S_ISDIR(os.fstat(file).st_mode))
+        return SourcePath(path, stat.S_ISDIR(os.fstat(fd).st_mode))
     finally:
-        os.close(file)
+        os.close(fd)
 
 
-def _glob(root: int, above: str, parts: Sequence[str], *, deep: bool) -> Iterator[str]:
+def _glob(root: int, parent: str, parts: Sequence[str], *, deep: bool) -> Iterator[str]:
     try:
-        folder = open_in_root(root, above or ".", _DIR_FLAGS)
+        dir_fd = open_in_root(root, parent or ".", _DIR_FLAGS)
     except (FileNotFoundError, NotADirectoryError):
         return
     any_depth = deep and parts[0] == "**" and len(parts) > 1
     try:
-        with os.scandir(folder) as found:
-            names = sorted(one.name for one in found if not (any_depth and one.is_symlink()))
+        with os.scandir(dir_fd) as entries:
+            names = sorted(entry.name for entry in entries if not (any_depth and entry.is_symlink()))
     finally:
-        os.close(folder)
+        os.close(dir_fd)
     if any_depth:
-        yield from _glob(root, above, parts[1:], deep=deep)
+        yield from _glob(root, parent, parts[1:], deep=deep)
     for name in filter(_compile_matcher(parts[0]), names):
-        path = f"{above}/{name}" if above else name
+        path = f"{parent}/{name}" if parent else name
         if len(parts) == 1:
             yield path
         else:
@@ -107,45 +107,47 @@ class SourceTree:
         if not self._source.folder:
             yield from self._walk_file()
             return
-        folder = open_in_root(self._root, self._source.path or ".", _DIR_FLAGS)
+        dir_fd = open_in_root(self._root, self._source.path or ".", _DIR_FLAGS)
         try:
             if top:
-                yield entry_from_stat(os.fstat(folder), self._name, folder, ""), _no_data
-            yield from self._walk_children(folder, "")
+                yield entry_from_stat(os.fstat(dir_fd), self._name, dir_fd, ""), _no_data
+            yield from self._walk_children(dir_fd, "")
         finally:
-            os.close(folder)
+            os.close(dir_fd)
 
     def _walk_file(self) -> Iterator[tuple[TarEntry, DataReader]]:
         if self._excluded and self._excluded.excludes(self._source.path.rpartition("/")[2]):
             return
-        file = open_in_root(self._root, self._source.path, os.O_RDONLY | os.O_NONBLOCK)
+        fd = open_in_root(self._root, self._source.path, os.O_RDONLY | os.O_NONBLOCK)
         try:
-            status = os.fstat(file)
+            status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
                 raise InvalidArgument(f"{self._source.path!r} is neither a file nor a folder: it cannot be copied")
-            yield entry_from_stat(status, self._name, file, ""), _reader(file, status.st_size)
+            yield entry_from_stat(status, self._name, fd, ""), _reader(fd, status.st_size)
         finally:
-            os.close(file)
+            os.close(fd)
 
-    def _walk_children(self, folder: int, path: str) -> Iterator[tuple[TarEntry, DataReader]]:
-        for base in sorted(os.listdir(folder)):
-            inside = f"{path}/{base}" if path else base
-            if self._excluded and self._excluded.excludes(inside):
+    def _walk_children(self, dir_fd: int, path: str) -> Iterator[tuple[TarEntry, DataReader]]:
+        for base in sorted(os.listdir(dir_fd)):
+            relative = f"{path}/{base}" if path else base
+            if self._excluded and self._excluded.excludes(relative):
                 continue
-            status = os.stat(base, dir_fd=folder, follow_symlinks=False)
-            name = f"{self._name}/{inside}" if self._name else inside
+            status = os.stat(base, dir_fd=dir_fd, follow_symlinks=False)
+            name = f"{self._name}/{relative}" if self._name else relative
             if stat.S_ISDIR(status.st_mode):
-                yield from self._walk_directory(folder, base, name, inside)
+                yield from self._walk_directory(dir_fd, base, name, relative)
             elif not stat.S_ISSOCK(status.st_mode):
-                yield from self._walk_leaf(folder, base, name, status)
+                yield from self._walk_leaf(dir_fd, base, name, status)
 
-    def _walk_directory(self, parent: int, base: str, name: str, inside: str) -> Iterator[tuple[TarEntry, DataReader]]:
-        folder = os.open(base, _DIR_FLAGS | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+    def _walk_directory(
+        self, parent: int, base: str, name: str, relative: str
+    ) -> Iterator[tuple[TarEntry, DataReader]]:
+        dir_fd = os.open(base, _DIR_FLAGS | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
         try:
-            yield entry_from_stat(os.fstat(folder), name, folder, ""), _no_data
-            yield from self._walk_children(folder, inside)
+            yield entry_from_stat(os.fstat(dir_fd), name, dir_fd, ""), _no_data
+            yield from self._walk_children(dir_fd, relative)
         finally:
-            os.close(folder)
+            os.close(dir_fd)
 
     def _walk_leaf(
         self, parent: int, base: str, name: str, status: os.stat_result
@@ -160,17 +162,17 @@ class SourceTree:
             link = os.readlink(base, dir_fd=parent) if stat.S_ISLNK(status.st_mode) else ""
             yield entry_from_stat(status, name, -1, link), _no_data
             return
-        file = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
+        fd = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
         try:
-            status = os.fstat(file)
-            yield entry_from_stat(status, name, file, ""), _reader(file, status.st_size)
+            status = os.fstat(fd)
+            yield entry_from_stat(status, name, fd, ""), _reader(fd, status.st_size)
         finally:
-            os.close(file)
+            os.close(fd)
 
 
 def _no_data() -> Iterator[memoryview]:
     return iter(())
 
 
-def _reader(file: int, size: int) -> DataReader:
-    return lambda: map(memoryview, read_file_content(file, size))
+def _reader(fd: int, size: int) -> DataReader:
+    return lambda: map(memoryview, read_file_content(fd, size))

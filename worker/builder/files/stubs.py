@@ -14,33 +14,33 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 def create_mount_points(job: dict[str, Any]) -> list[str]:
     """Create job["targets"], as [path, is_directory] pairs, under job["root"]. Return the created paths in order."""
-    made: list[str] = []
+    created: list[str] = []
     root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
     try:
-        for path, folder in job["targets"]:
-            _create_path(root, path.strip("/"), folder, made)
+        for path, is_dir in job["targets"]:
+            _create_path(root, path.strip("/"), is_dir, created)
     finally:
         os.close(root)
-    return made
+    return created
 
 
-def _create_path(root: int, path: str, folder: bool, made: list[str]) -> None:
+def _create_path(root: int, path: str, is_dir: bool, created: list[str]) -> None:
     try:
         os.close(open_in_root(root, path or ".", os.O_PATH))
         return
     except FileNotFoundError:
         pass
-    above, _, base = path.rpartition("/")
-    _create_path(root, above, True, made)
-    parent = open_in_root(root, above or ".", _DIR_FLAGS)
+    dirname, _, base = path.rpartition("/")
+    _create_path(root, dirname, True, created)
+    parent = open_in_root(root, dirname or ".", _DIR_FLAGS)
     try:
-        if folder:
+        if is_dir:
             os.mkdir(base, 0o755, dir_fd=parent)
         else:
             os.close(os.open(base, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o644, dir_fd=parent))
     finally:
         os.close(parent)
-    made.append(path)
+    created.append(path)
 
 
 def remove_mount_points(job: dict[str, Any]) -> None:
@@ -55,8 +55,8 @@ def remove_mount_points(job: dict[str, Any]) -> None:
 
 
 def _remove_if_empty(root: int, path: str) -> None:
-    above, _, base = path.rpartition("/")
-    parent = open_in_root(root, above or ".", _DIR_FLAGS)
+    dirname, _, base = path.rpartition("/")
+    parent = open_in_root(root, dirname or ".", _DIR_FLAGS)
     try:
         status = os.stat(base, dir_fd=parent, follow_symlinks=False)
         if stat.S_ISDIR(status.st_mode):

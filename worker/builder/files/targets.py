@@ -26,9 +26,9 @@ class CopyTarget:
 
     def __init__(self, root: int, path: str, *, folder: bool) -> None:
         self._root = root
-        above, _, base = path.strip("/").rpartition("/")
-        followed = resolve_symlinks(root, path) if folder else f"{resolve_symlinks(root, above)}/{base}"
-        self.path = followed.strip("/")
+        parent, _, base = path.strip("/").rpartition("/")
+        resolved = resolve_symlinks(root, path) if folder else f"{resolve_symlinks(root, parent)}/{base}"
+        self.path = resolved.strip("/")
         self._existing_stat = self._stat(self.path)
         if self._existing_stat is not None and not stat.S_ISDIR(self._existing_stat.st_mode) and folder:
             raise InvalidArgument(f"{path!r} exists and is no folder")
@@ -36,23 +36,23 @@ class CopyTarget:
 
     def _stat(self, path: str) -> os.stat_result | None:
         try:
-            file = open_in_root(self._root, path or ".", os.O_PATH)
+            fd = open_in_root(self._root, path or ".", os.O_PATH)
         except FileNotFoundError:
             return None
         except NotADirectoryError:
             raise InvalidArgument(f"{'/' + path!r} cannot be made: a part of it exists and is no folder") from None
         try:
-            return os.fstat(file)
+            return os.fstat(fd)
         finally:
-            os.close(file)
+            os.close(fd)
 
     def missing_directories(self, path: str, owner: tuple[int, int]) -> Iterator[tuple[TarEntry, DataReader]]:
         """Yield entries for the missing directories down to `path`."""
         parts = [part for part in path.split("/") if part]
         for depth in range(1, len(parts) + 1):
-            above = "/".join(parts[:depth])
-            if self._stat(above) is None:
-                yield TarEntry(above, DIRECTORY, 0o755, *owner, time.time()), lambda: iter(())
+            prefix = "/".join(parts[:depth])
+            if self._stat(prefix) is None:
+                yield TarEntry(prefix, DIRECTORY, 0o755, *owner, time.time()), lambda: iter(())
 
 
 def resolve_owner(root: Path, text: str) -> tuple[int, int] | None:
@@ -63,10 +63,10 @@ def resolve_owner(root: Path, text: str) -> tuple[int, int] | None:
     if not text:
         return None
     user, colon, group = text.partition(":")
-    found = _lookup_or_root(root, user)
+    identity = _lookup_or_root(root, user)
     if group:
-        return found.uid, _lookup_or_root(root, f"0:{group}").gid
-    return found.uid, found.uid if user.isdigit() and not colon else found.gid
+        return identity.uid, _lookup_or_root(root, f"0:{group}").gid
+    return identity.uid, identity.uid if user.isdigit() and not colon else identity.gid
 
 
 def _lookup_or_root(root: Path, text: str) -> ContainerUser:
@@ -85,7 +85,7 @@ def create_workdir(job: dict[str, Any]) -> bool:
         stack.callback(os.close, root)
         target = CopyTarget(root, job["target"], folder=True)
         owner = resolve_owner(Path(job["root"]), job["owner"]) or (0, 0)
-        with TarExtractor(root, ExtractOptions(whiteouts=False, keep_kind=True)) as applier:
-            applier.extract_entries(target.missing_directories(target.path, owner))
-            applier.finish()
-            return applier.entries > 0
+        with TarExtractor(root, ExtractOptions(whiteouts=False, keep_kind=True)) as extractor:
+            extractor.extract_entries(target.missing_directories(target.path, owner))
+            extractor.finish()
+            return extractor.entries > 0

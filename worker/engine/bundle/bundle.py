@@ -92,5 +92,5 @@ def _build_sysctls(host: HostConfig, namespaces: list[dict[str, Any]], domainnam
 
 def _root_propagation(container: Container) -> str:
     """Return the propagation mode of the root mount, which must allow any shared or slave mounts under it."""
-    wanted = {point.propagation.removeprefix("r") for point in container.record.mounts}
-    return "rshared" if "shared" in wanted else "rslave" if "slave" in wanted else "rprivate"
+    modes = {mount.propagation.removeprefix("r") for mount in container.record.mounts}
+    return "rshared" if "shared" in modes else "rslave" if "slave" in modes else "rprivate"

@@ -55,15 +55,15 @@ def bind_mount_fd(bundle: Path, name: int | str, fd: int) -> Path:
     return path
 
 
-def attach_mount(bundle: Path, name: str, made: int) -> Path:
-    """Attach the detached mount `made` next to the subpaths, close its descriptor and return its path."""
+def attach_mount(bundle: Path, name: str, fd: int) -> Path:
+    """Attach the detached mount `fd` next to the subpaths, close its descriptor and return its path."""
     path = bundle / _SUBPATHS_DIR / name
     path.parent.mkdir(parents=True, exist_ok=True)
-    if stat.S_ISDIR(os.fstat(made).st_mode):
+    if stat.S_ISDIR(os.fstat(fd).st_mode):
         path.mkdir(exist_ok=True)
     else:
         path.touch()
-    move_mount(made, str(path))
+    move_mount(fd, str(path))
     return path
 
 

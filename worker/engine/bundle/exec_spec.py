@@ -31,29 +31,33 @@ class ExecRequest(EngineSpec, frozen=True, kw_only=True):
     container: str = ""  # ignored: the URL path names the container
 
 
-def build_exec_process(container: Container, wish: ExecRequest) -> dict[str, Any]:
+def build_exec_process(container: Container, request: ExecRequest) -> dict[str, Any]:
     """Return the OCI process object for an exec in a running container. Raises InvalidArgument for an unknown user."""
-    own = json.loads((container.bundle / "config.json").read_bytes())["process"]
-    identity = resolve_exec_user(container, wish)
-    result = {field: own[field] for field in own if field not in ("consoleSize", "args")}
-    result |= {"args": wish.cmd, "terminal": wish.tty, "cwd": _check_working_dir(wish.working_dir) or own["cwd"]}
-    result["env"] = _exec_environment(container, own["env"], wish, identity)
+    base = json.loads((container.bundle / "config.json").read_bytes())["process"]
+    identity = resolve_exec_user(container, request)
+    result = {field: base[field] for field in base if field not in ("consoleSize", "args")}
+    result |= {
+        "args": request.cmd,
+        "terminal": request.tty,
+        "cwd": _check_working_dir(request.working_dir) or base["cwd"],
+    }
+    result["env"] = _exec_environment(container, base["env"], request, identity)
     if identity is not None:
         additional = {"additionalGids": identity.additional}
-        result["user"] = own["user"] | {"uid": identity.uid, "gid": identity.gid} | additional
-    if wish.privileged:
+        result["user"] = base["user"] | {"uid": identity.uid, "gid": identity.gid} | additional
+    if request.privileged:
         result["capabilities"] = _all_capabilities()
         result.pop("apparmorProfile", None)
-    if wish.tty and wish.console_size and any(wish.console_size):
-        result["consoleSize"] = dict(zip(("height", "width"), wish.console_size, strict=True))
+    if request.tty and request.console_size and any(request.console_size):
+        result["consoleSize"] = dict(zip(("height", "width"), request.console_size, strict=True))
     return result
 
 
-def resolve_exec_user(container: Container, wish: ExecRequest) -> users.ContainerUser | None:
+def resolve_exec_user(container: Container, request: ExecRequest) -> users.ContainerUser | None:
     """Return the exec's user, or None if it runs as the container's. Raises InvalidArgument for an unknown user or group."""
-    if not wish.user:
+    if not request.user:
         return None
-    return users.resolve_user(Path(f"/proc/{container.pid}/root"), wish.user, container.host.group_add or ())
+    return users.resolve_user(Path(f"/proc/{container.pid}/root"), request.user, container.host.group_add or ())
 
 
 def _check_working_dir(path: str) -> str:
@@ -63,18 +67,18 @@ def _check_working_dir(path: str) -> str:
 
 
 def _exec_environment(
-    container: Container, own: Iterable[str], wish: ExecRequest, identity: users.ContainerUser | None
+    container: Container, base_env: Iterable[str], request: ExecRequest, identity: users.ContainerUser | None
 ) -> list[str]:
     """Return the exec's environment. Unless set explicitly, HOME follows the exec's user and TERM is present only with a terminal."""
-    given = {entry.partition("=")[0] for entry in container.config.env}
-    variables = dict(_split_env(own))
-    if identity is not None and "HOME" not in given:
+    explicit = {entry.partition("=")[0] for entry in container.config.env}
+    variables = dict(_split_env(base_env))
+    if identity is not None and "HOME" not in explicit:
         variables["HOME"] = identity.home
-    if "TERM" not in given:
+    if "TERM" not in explicit:
         variables.pop("TERM", None)
-        if wish.tty:
+        if request.tty:
             variables["TERM"] = "xterm"
-    variables |= {name: value for name, value in _split_env(wish.env) if value or name != "HOME"}
+    variables |= {name: value for name, value in _split_env(request.env) if value or name != "HOME"}
     return [f"{name}={value}" for name, value in variables.items()]
 
 

@@ -13,13 +13,13 @@ _CPU_PERIOD = 100_000  # microseconds
 
 def oci_resources(resources: Resources, *, changing: bool = False) -> dict[str, Any]:
     """Return only the limits that are set. Pass `changing` for an update. Device rules come from worker/engine/spec/devices.py."""
-    found = {
+    sections = {
         "memory": _memory_limits(resources),
         "cpu": _cpu_limits(resources, changing=changing),
         "pids": _pids_limit(resources, changing=changing),
         "blockIO": _block_io_limits(resources),
     }
-    return {name: part for name, part in found.items() if part}
+    return {name: section for name, section in sections.items() if section}
 
 
 def _memory_limits(resources: Resources) -> dict[str, Any]:
@@ -42,7 +42,7 @@ def _cpu_limits(resources: Resources, *, changing: bool) -> dict[str, Any]:
     quota, period = resources.cpu_quota if changing else max(0, resources.cpu_quota), resources.cpu_period
     if resources.nano_cpus:
         quota, period = resources.nano_cpus * _CPU_PERIOD // 1_000_000_000, _CPU_PERIOD
-    found = {
+    limits = {
         "shares": resources.cpu_shares,
         "quota": quota,
         "period": period,
@@ -51,7 +51,7 @@ def _cpu_limits(resources: Resources, *, changing: bool) -> dict[str, Any]:
         "cpus": resources.cpuset_cpus,
         "mems": resources.cpuset_mems,
     }
-    return {name: value for name, value in found.items() if value}
+    return {name: value for name, value in limits.items() if value}
 
 
 def _pids_limit(resources: Resources, *, changing: bool) -> dict[str, Any]:
@@ -63,7 +63,7 @@ def _pids_limit(resources: Resources, *, changing: bool) -> dict[str, Any]:
 
 
 def _block_io_limits(resources: Resources) -> dict[str, Any]:
-    found = {
+    limits = {
         "weight": resources.blkio_weight,
         "weightDevice": [
             {**_device_numbers(device.path), "weight": device.weight} for device in resources.blkio_weight_device
@@ -73,7 +73,7 @@ def _block_io_limits(resources: Resources) -> dict[str, Any]:
         "throttleReadIOPSDevice": _throttle_entries(resources.blkio_device_read_iops),
         "throttleWriteIOPSDevice": _throttle_entries(resources.blkio_device_write_iops),
     }
-    return {name: value for name, value in found.items() if value}
+    return {name: value for name, value in limits.items() if value}
 
 
 def _throttle_entries(devices: Iterable[ThrottleDevice]) -> list[dict[str, int]]:

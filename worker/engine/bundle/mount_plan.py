@@ -61,19 +61,21 @@ class MountPlan:
 
         `shm` is a host directory to use instead of a new /dev/shm.
         """
-        own = [
+        mounts = [
             await self._prepare_mount(point)
             for point in (*self._container.record.mounts, *self._container.record.files)
         ]
-        await self._relabel([mount["source"] for mount in own[len(self._container.record.mounts) :]], shared=False)
+        await self._relabel([mount["source"] for mount in mounts[len(self._container.record.mounts) :]], shared=False)
         # other containers may share the network namespace
         await self._relabel([mount["source"] for mount in files], shared=True)
-        taken = {mount["destination"] for mount in own}
-        system = [mount for mount in system_mounts(self._container.host, shm) if mount["destination"] not in taken]
-        own += [mount for mount in files if mount["destination"] not in taken]
+        destinations = {mount["destination"] for mount in mounts}
+        system = [
+            mount for mount in system_mounts(self._container.host, shm) if mount["destination"] not in destinations
+        ]
+        mounts += [mount for mount in files if mount["destination"] not in destinations]
         if self._container.host.init:
-            own.append(_bind_mount(str(find_init_binary()), INIT_MOUNT_PATH, ["ro"]))
-        return system + sorted(own, key=lambda mount: str(mount["destination"]).count("/"))
+            mounts.append(_bind_mount(str(find_init_binary()), INIT_MOUNT_PATH, ["ro"]))
+        return system + sorted(mounts, key=lambda mount: str(mount["destination"]).count("/"))
 
     async def _prepare_mount(self, point: MountPoint) -> dict[str, Any]:
         if point.type == "tmpfs":
@@ -87,13 +89,13 @@ class MountPlan:
             source = _prepare_bind_source(point, self._root_owner)
         elif point.type == "image":
             root = next(root for root, other in self._container.record.image_roots.items() if other is point)
-            folder = await self._images.mount(root)
-            source = self._mount_subpath(folder, point) if point.subpath else str(folder)
+            directory = await self._images.mount(root)
+            source = self._mount_subpath(directory, point) if point.subpath else str(directory)
         else:
-            folder = await self._volumes.acquire(point.name, self._container.id)
-            source = self._mount_subpath(folder, point) if point.subpath else str(folder)
-        if wanted := {"z", "Z"} & set(point.mode.split(",")):
-            await self._relabel([source], shared="z" in wanted)
+            directory = await self._volumes.acquire(point.name, self._container.id)
+            source = self._mount_subpath(directory, point) if point.subpath else str(directory)
+        if relabel := {"z", "Z"} & set(point.mode.split(",")):
+            await self._relabel([source], shared="z" in relabel)
         return _bind_mount(source, point.destination, _bind_options(point), recursive=point.recursive)
 
     async def _relabel(self, sources: Sequence[str], *, shared: bool) -> None:
@@ -102,9 +104,9 @@ class MountPlan:
             for source in sources:
                 await asyncio.to_thread(selinux.relabel, source, label, shared=shared)
 
-    def _mount_subpath(self, folder: Path, point: MountPoint) -> str:
+    def _mount_subpath(self, directory: Path, point: MountPoint) -> str:
         subpath, number = point.subpath, self._container.record.mounts.index(point)
-        root = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        root = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             fd = open_beneath(root, subpath, os.O_PATH)
         except OSError as error:
@@ -146,8 +148,8 @@ def _bind_options(point: MountPoint) -> list[str]:
         point.recursive_read_only != "off" and propagation == "rprivate"
     )
     # On a file, "rro" adds nothing to "ro", and crun rejects it.
-    folder = point.type == "bind" and os.path.isdir(point.source)
-    return [propagation, "ro", *(["rro"] if recursive and folder else [])]
+    is_dir = point.type == "bind" and os.path.isdir(point.source)
+    return [propagation, "ro", *(["rro"] if recursive and is_dir else [])]
 
 
 def _bind_mount(source: str, destination: str, options: list[str], *, recursive: bool = True) -> dict[str, Any]:
@@ -158,13 +160,13 @@ def _bind_mount(source: str, destination: str, options: list[str], *, recursive:
 def system_mounts(host: HostConfig, shm: Path | None) -> list[dict[str, Any]]:
     """Return the mounts that every container has, as in Docker."""
     access = "rw" if host.privileged else "ro"
-    groups = "rw" if parse_security(host).writable_cgroups else access
+    cgroup_access = "rw" if parse_security(host).writable_cgroups else access
     mounts = [
         _fs_mount("/proc", "proc", _RESTRICTED_OPTIONS),
         _fs_mount("/dev", "tmpfs", ["nosuid", "strictatime", "mode=755", "size=65536k"]),
         _fs_mount("/dev/pts", "devpts", ["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"]),
         _fs_mount("/sys", "sysfs", [*_RESTRICTED_OPTIONS, access]),
-        _fs_mount("/sys/fs/cgroup", "cgroup", [*_RESTRICTED_OPTIONS, "relatime", groups]),
+        _fs_mount("/sys/fs/cgroup", "cgroup", [*_RESTRICTED_OPTIONS, "relatime", cgroup_access]),
     ]
     return mounts + _ipc_mounts(host, shm)
 
@@ -195,11 +197,11 @@ def with_default_propagation(point: MountPoint, root: Path) -> MountPoint:
     if point.type != "bind" or point.propagation:
         return point
     if root.is_relative_to(point.source) or Path(point.source).is_relative_to(root):
-        deep = "" if point.rw else point.recursive_read_only or "force"  # as for a private mount
-        following = msgspec.structs.replace(point, propagation="rslave", recursive_read_only=deep)
+        read_only = "" if point.rw else point.recursive_read_only or "force"  # as for a private mount
+        candidate = msgspec.structs.replace(point, propagation="rslave", recursive_read_only=read_only)
         with suppress(InvalidArgument):
-            check_propagation(following)
-            return following
+            check_propagation(candidate)
+            return candidate
     return msgspec.structs.replace(point, propagation="rprivate")
 
 
@@ -216,11 +218,11 @@ def check_propagation(point: MountPoint) -> None:
 
 def find_containing_mount(path: str, mountinfo: str) -> tuple[str, list[str]]:
     """Return the mount point that contains `path` and its optional fields. Of stacked mounts, the last one is on top."""
-    found: tuple[str, list[str]] = ("/", [])
+    best: tuple[str, list[str]] = ("/", [])
     for line in mountinfo.splitlines():
         fields = line.split(" ")
-        place = fields[4].encode().decode("unicode_escape")
-        inside = path == place or path.startswith(place.rstrip("/") + "/")
-        if inside and len(place) >= len(found[0]):
-            found = (place, fields[6 : fields.index("-")])
-    return found
+        target = fields[4].encode().decode("unicode_escape")
+        inside = path == target or path.startswith(target.rstrip("/") + "/")
+        if inside and len(target) >= len(best[0]):
+            best = (target, fields[6 : fields.index("-")])
+    return best

@@ -30,48 +30,48 @@ from worker.runtime.oci import has_runtime
 from worker.runtime.process import chown_pipes
 
 
-async def create_run(parts: ContainerDeps, container: Container) -> int:
+async def create_run(deps: ContainerDeps, container: Container) -> int:
     """Prepare a run and create it in the runtime. Return the pid of its process, which is not started yet.
 
     On failure, the caller cleans up whatever was prepared.
     """
-    linked = links.link_environment(container, parts)
-    users = parts.users if parts.users.is_remapped(container.host) else None
-    hosts = links.link_hosts(container, parts)
-    opening = open_sandbox(container, parts.index, parts.networks, hosts, user_namespace_path(users))
-    rootfs, sandbox = await gather_pair(parts.images.mount(container.id), opening)
+    link_env = links.link_environment(container, deps)
+    users = deps.users if deps.users.is_remapped(container.host) else None
+    hosts = links.link_hosts(container, deps)
+    opening = open_sandbox(container, deps.index, deps.networks, hosts, user_namespace_path(users))
+    rootfs, sandbox = await gather_pair(deps.images.mount(container.id), opening)
     container.bundle.mkdir(mode=0o710, exist_ok=True)
     root = users.ids if users and users.ids else (0, 0)
-    with MountPlan(container, parts.volumes, parts.images, root) as plan:
-        mounts = await plan.prepare_mounts(_prepare_shared_memory(parts, container), sandbox_file_mounts(sandbox))
-        namespaces = oci_namespaces(container.host, parts.index, netns_path(sandbox))
-        cgroup = f"{parts.settings.cgroup_root}/{container.id}"
-        spec = build_oci_config(container, _hostname(parts, container, sandbox), rootfs, mounts, namespaces, cgroup)
-        device_requests.inject_devices(spec, container.host.device_requests, parts.settings.cdi_spec_dirs)
-        spec["process"]["env"] = merge_env(linked, spec["process"]["env"])
+    with MountPlan(container, deps.volumes, deps.images, root) as plan:
+        mounts = await plan.prepare_mounts(_prepare_shared_memory(deps, container), sandbox_file_mounts(sandbox))
+        namespaces = oci_namespaces(container.host, deps.index, netns_path(sandbox))
+        cgroup = f"{deps.settings.cgroup_root}/{container.id}"
+        spec = build_oci_config(container, _hostname(deps, container, sandbox), rootfs, mounts, namespaces, cgroup)
+        device_requests.inject_devices(spec, container.host.device_requests, deps.settings.cdi_spec_dirs)
+        spec["process"]["env"] = merge_env(link_env, spec["process"]["env"])
         if profile := spec["process"].get("apparmorProfile"):
             await apparmor.ensure_profile_loaded(profile)
         # Fall back to the default runtime if the requested one has been uninstalled.
-        runtime = container.host.runtime if has_runtime(parts.settings, container.host.runtime) else ""
-        await _add_seccomp(parts, container, spec, runtime)
-        check_userns_compatible(container.host, parts.settings)  # the container may predate --userns-remap
-        with userns.apply_user_namespace(spec, container.bundle, parts.settings, users, container.record.mounts):
+        runtime = container.host.runtime if has_runtime(deps.settings, container.host.runtime) else ""
+        await _add_seccomp(deps, container, spec, runtime)
+        check_userns_compatible(container.host, deps.settings)  # the container may predate --userns-remap
+        with userns.apply_user_namespace(spec, container.bundle, deps.settings, users, container.record.mounts):
             write_file(container.bundle / "config.json", msgspec.json.encode(spec), durable=False)
-            pid = await parts.runtime.create(_build_launch_spec(container, runtime, spec))
+            pid = await deps.runtime.create(_build_launch_spec(container, runtime, spec))
         if users is not None:
             chown_pipes(pid, map_to_host_ids(pid, spec["process"]["user"]))
         return pid
 
 
-def _hostname(parts: ContainerDeps, container: Container, sandbox: Sandbox) -> str:
+def _hostname(deps: ContainerDeps, container: Container, sandbox: Sandbox) -> str:
     """Return the hostname of the container that owns the sandbox, or the host's if it has none."""
-    owner = parts.index.find(sandbox.container_id) or container
+    owner = deps.index.find(sandbox.container_id) or container
     return owner.config.hostname or platform.node()
 
 
-def _prepare_shared_memory(parts: ContainerDeps, container: Container) -> Path | None:
+def _prepare_shared_memory(deps: ContainerDeps, container: Container) -> Path | None:
     """Return the host directory to mount as /dev/shm, or None if the container does not share it."""
-    if donor := ipc_donor(parts.index, container.host):
+    if donor := ipc_donor(deps.index, container.host):
         return bundle_mounts.shared_memory_path(donor.bundle)
     if container.host.ipc_mode == "shareable":
         return bundle_mounts.mount_shared_memory(
@@ -80,13 +80,13 @@ def _prepare_shared_memory(parts: ContainerDeps, container: Container) -> Path |
     return None
 
 
-async def _add_seccomp(parts: ContainerDeps, container: Container, spec: dict[str, Any], runtime: str) -> None:
+async def _add_seccomp(deps: ContainerDeps, container: Container, spec: dict[str, Any], runtime: str) -> None:
     host = container.host
-    wanted = parse_security(host).seccomp
+    requested = parse_security(host).seccomp
     granted = tuple(capabilities.resolve_capabilities(host.cap_add, host.cap_drop, host.privileged))
-    profile = _default_seccomp_profile(granted) if wanted is None else seccomp.resolve_profile(granted, wanted)
+    profile = _default_seccomp_profile(granted) if requested is None else seccomp.resolve_profile(granted, requested)
     if profile is not None:
-        resolved = await parts.runtime.seccomp.resolve(profile, runtime)
+        resolved = await deps.runtime.seccomp.resolve(profile, runtime)
         spec["linux"]["seccomp"] = resolved.linux
         spec["annotations"] |= resolved.annotations
 
@@ -98,7 +98,7 @@ def _default_seccomp_profile(granted: tuple[str, ...]) -> dict[str, Any] | None:
 
 def _build_launch_spec(container: Container, runtime: str, spec: dict[str, Any]) -> LaunchSpec:
     config, log, user = container.config, container.host.log_config, spec["process"]["user"]
-    root = not (user["uid"] or user["gid"])
+    is_root = not (user["uid"] or user["gid"])
     bound = {mount["destination"] for mount in spec["mounts"] if mount["type"] == "bind"}
     limits = log_limits(log)
     return LaunchSpec(
@@ -108,8 +108,8 @@ def _build_launch_spec(container: Container, runtime: str, spec: dict[str, Any])
         tty=config.tty,
         stdin=config.open_stdin,
         stdin_once=config.stdin_once,
-        machines_dev=not root and not bound.isdisjoint(("/dev", "/dev/null")),
-        machines_root=root and all(namespace["type"] != "user" for namespace in spec["linux"]["namespaces"]),
+        machines_dev=not is_root and not bound.isdisjoint(("/dev", "/dev/null")),
+        machines_root=is_root and all(namespace["type"] != "user" for namespace in spec["linux"]["namespaces"]),
         log=None if log.type == "none" else container.log_path,
         log_max_size=limits.size,
         log_max_files=limits.files,

@@ -31,19 +31,19 @@ def apply_user_namespace(
         return
     spec["linux"]["namespaces"].append({"type": "user", "path": str(users.namespace_path)})
     # the namespace already has these mappings, but runc requires them
-    for kind, begin in zip(("uid", "gid"), users.ids or (), strict=False):
-        spec["linux"][f"{kind}Mappings"] = [{"containerID": 0, "hostID": begin, "size": SUBID_COUNT}]
+    for kind, host_id in zip(("uid", "gid"), users.ids or (), strict=False):
+        spec["linux"][f"{kind}Mappings"] = [{"containerID": 0, "hostID": host_id, "size": SUBID_COUNT}]
     sysctls = spec["linux"]["sysctl"]
     if sysctls.get(_PING_GROUP_RANGE) == "0 2147483647":
         sysctls[_PING_GROUP_RANGE] = f"0 {SUBID_COUNT - 1}"  # the highest mapped group
-    ours = (f"{settings.root}/", f"{settings.state}/")
+    daemon_dirs = (f"{settings.root}/", f"{settings.state}/")
     # Image mounts are already ID-mapped in their layers. Newer kernels would map them twice, leaving all files unowned.
     images = {point.destination for point in points if point.type == "image"}
     for number, mount in enumerate(spec["mounts"]):
-        if mount["type"] == "bind" and mount["source"].startswith(ours) and mount["destination"] not in images:
+        if mount["type"] == "bind" and mount["source"].startswith(daemon_dirs) and mount["destination"] not in images:
             with suppress(OSError):  # the volume's file system has no ID-mapped mounts: use its IDs unchanged
-                made = users.open_idmapped_mount(mount["source"], recursive=True)
-                mount["source"] = str(bundle_mounts.attach_mount(bundle, f"users-{number}", made))
+                fd = users.open_idmapped_mount(mount["source"], recursive=True)
+                mount["source"] = str(bundle_mounts.attach_mount(bundle, f"users-{number}", fd))
     try:
         spec["root"]["path"] = str(_expose_rootfs(bundle, spec["root"]["path"], settings, users))
         yield
@@ -59,9 +59,9 @@ def _expose_rootfs(bundle: Path, rootfs: str, settings: Settings, users: UserNam
     finally:
         os.close(root)
     assert users.ids is not None
-    for folder in path.parents:
-        if folder == settings.state:
+    for parent in path.parents:
+        if parent == settings.state:
             break
-        os.chown(folder, 0, users.ids.gid)
-        os.chmod(folder, 0o710)
+        os.chown(parent, 0, users.ids.gid)
+        os.chmod(parent, 0o710)
     return path

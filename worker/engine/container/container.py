@@ -114,9 +114,9 @@ class Container:
     async def iter_runs(self) -> AsyncGenerator[None, None]:
         """Yield for the current or most recent run, then for each run after a restart, until the container stays stopped."""
         while True:
-            began = self.state.started_at
+            started_at = self.state.started_at
             yield
-            while self.state.started_at == began:
+            while self.state.started_at == started_at:
                 if not (self.active or self.is_alive):
                     return
                 await self._state_changed.next_occurrence()

@@ -27,9 +27,9 @@ class ContainerIndex:
 
     def get(self, ref: str) -> Container:
         """Look up a container by name (leading slash optional), ID or unique ID prefix. Raises NotFound, InvalidArgument."""
-        found = self._by_id.get(ref) or self._by_id.get(self._ids_by_name.get(ref.removeprefix("/"), ""))
-        if found is not None:
-            return found
+        container = self._by_id.get(ref) or self._by_id.get(self._ids_by_name.get(ref.removeprefix("/"), ""))
+        if container is not None:
+            return container
         matches = [c for id, c in self._by_id.items() if id.startswith(ref)] if ref else []
         if len(matches) > 1:
             raise InvalidArgument(f"multiple IDs found with provided prefix: {ref}", ("container", ref))

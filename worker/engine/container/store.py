@@ -50,8 +50,8 @@ class ContainerStore:
         self._bundles_dir = settings.state / "containers"
 
     def create_dirs(self) -> None:
-        for folder in (self._containers_dir, self._bundles_dir):
-            folder.mkdir(mode=0o710, parents=True, exist_ok=True)
+        for directory in (self._containers_dir, self._bundles_dir):
+            directory.mkdir(mode=0o710, parents=True, exist_ok=True)
 
     def container_dir(self, id: str) -> Path:
         return self._containers_dir / id
@@ -64,23 +64,23 @@ class ContainerStore:
 
     def save_draft(self, record: ContainerRecord) -> None:
         """Write the record before any resource is created, so that recovery can roll the creation back."""
-        folder = self.container_dir(record.id)
-        folder.mkdir(mode=0o710)
-        write_file(folder / _DRAFT_FILE, msgspec.json.encode(record), durable=False)
+        directory = self.container_dir(record.id)
+        directory.mkdir(mode=0o710)
+        write_file(directory / _DRAFT_FILE, msgspec.json.encode(record), durable=False)
 
     async def commit(self, id: str) -> None:
         """Durably mark the container as created."""
         await asyncio.to_thread(self._commit, self.container_dir(id))
 
-    def _commit(self, folder: Path) -> None:
-        fd = os.open(folder / _DRAFT_FILE, os.O_RDONLY | os.O_CLOEXEC)
+    def _commit(self, directory: Path) -> None:
+        fd = os.open(directory / _DRAFT_FILE, os.O_RDONLY | os.O_CLOEXEC)
         try:
             os.fsync(fd)
         finally:
             os.close(fd)
-        (folder / _DRAFT_FILE).rename(folder / _RECORD_FILE)
-        sync_directory(folder)
-        sync_directory(folder.parent)
+        (directory / _DRAFT_FILE).rename(directory / _RECORD_FILE)
+        sync_directory(directory)
+        sync_directory(directory.parent)
 
     def save_record(self, record: ContainerRecord) -> None:
         write_file(self.container_dir(record.id) / _RECORD_FILE, msgspec.json.encode(record))
@@ -101,23 +101,23 @@ class ContainerStore:
 
     def load_containers(self) -> Iterator[tuple[ContainerRecord, ContainerState]]:
         """Yield all fully created containers. One with an unreadable record is logged and left untouched."""
-        for folder in self._container_dirs():
-            if (folder / _RECORD_FILE).exists():
+        for directory in self._container_dirs():
+            if (directory / _RECORD_FILE).exists():
                 try:
-                    record = msgspec.json.decode((folder / _RECORD_FILE).read_bytes(), type=ContainerRecord)
+                    record = msgspec.json.decode((directory / _RECORD_FILE).read_bytes(), type=ContainerRecord)
                 except msgspec.MsgspecError as error:
                     log.error(
-                        "the record of a container cannot be read", file=str(folder / _RECORD_FILE), error=str(error)
+                        "the record of a container cannot be read", file=str(directory / _RECORD_FILE), error=str(error)
                     )
                 else:
-                    yield record, _load_state(folder / _STATE_FILE)
+                    yield record, _load_state(directory / _STATE_FILE)
 
     def find_incomplete(self) -> Iterator[IncompleteContainer]:
         """Yield the partly created or removed containers, and bundles without a container."""
-        durable = {folder.name for folder in self._container_dirs()}
-        for folder in self._container_dirs():
-            if not (folder / _RECORD_FILE).exists():
-                yield _load_incomplete(folder)
+        durable = {directory.name for directory in self._container_dirs()}
+        for directory in self._container_dirs():
+            if not (directory / _RECORD_FILE).exists():
+                yield _load_incomplete(directory)
         for bundle in sorted(self._bundles_dir.iterdir()):
             if bundle.name not in durable:
                 yield IncompleteContainer(bundle.name)
@@ -126,14 +126,14 @@ class ContainerStore:
         return sorted(path for path in self._containers_dir.iterdir() if path.is_dir())
 
 
-def _load_incomplete(folder: Path) -> IncompleteContainer:
+def _load_incomplete(directory: Path) -> IncompleteContainer:
     for name in (_REMOVING_FILE, _REMOVING_ALL_FILE, _DRAFT_FILE):
         try:
-            record = msgspec.json.decode((folder / name).read_bytes(), type=ContainerRecord)
+            record = msgspec.json.decode((directory / name).read_bytes(), type=ContainerRecord)
         except (FileNotFoundError, msgspec.MsgspecError):
             continue
-        return IncompleteContainer(folder.name, record, volumes=name != _REMOVING_FILE)
-    return IncompleteContainer(folder.name)
+        return IncompleteContainer(directory.name, record, volumes=name != _REMOVING_FILE)
+    return IncompleteContainer(directory.name)
 
 
 def _load_state(path: Path) -> ContainerState:

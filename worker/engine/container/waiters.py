@@ -32,7 +32,6 @@ class RecurringEvent(Generic[T]):
             future.set_result(value)
 
     def fail(self, error: ShoalError) -> None:
-        """Fail all current waiters with `error`."""
         for future in self._take_waiters():
             future.set_exception(error)
 

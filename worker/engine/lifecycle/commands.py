@@ -14,20 +14,20 @@ from worker.runtime.base import StdioStreams
 
 MAX_SUMMARY_LINES = 3
 MAX_SUMMARY_LENGTH = 300  # characters
-_MAX_OUTPUT_BYTES = 4096  # bytes
+_MAX_OUTPUT_BYTES = 4096
 
 
-async def run_container_command(execs: ExecManager, container: Container, wish: ExecRequest) -> str:
+async def run_container_command(execs: ExecManager, container: Container, request: ExecRequest) -> str:
     """Run a command to completion. Return a failure description worded to follow the command's name, or "" on success."""
     try:
-        made = execs.create(container, replace(wish, attach_stdout=True, attach_stderr=True))
-        execs.claim(made)
-        output = await _read_output_tail(await execs.start(made))
+        instance = execs.create(container, replace(request, attach_stdout=True, attach_stderr=True))
+        execs.claim(instance)
+        output = await _read_output_tail(await execs.start(instance))
     except ShoalError as error:
         return f"cannot run: {error.message}"
-    await made.over.wait()
-    words = summarize_output([output.decode(errors="replace")])
-    return f"exited with status {made.exit_code}{': ' if words else ''}{words}" if made.exit_code else ""
+    await instance.over.wait()
+    summary = summarize_output([output.decode(errors="replace")])
+    return f"exited with status {instance.exit_code}{': ' if summary else ''}{summary}" if instance.exit_code else ""
 
 
 def summarize_output(texts: Iterable[str]) -> str:

@@ -81,90 +81,92 @@ async def create(
     return container, warnings
 
 
-def _resolve_image(parts: ContainerDeps, reference: str) -> Image | None:
+def _resolve_image(deps: ContainerDeps, reference: str) -> Image | None:
     """Resolve the image, or return None if the container starts from scratch."""
-    return parts.images.resolve(reference) if reference else None
+    return deps.images.resolve(reference) if reference else None
 
 
 def _build_record(
-    parts: ContainerDeps,
+    deps: ContainerDeps,
     name: str,
     id: str,
     image: Image | None,
-    asked: ContainerConfig,
+    requested: ContainerConfig,
     host: HostConfig,
     networking: NetworkingConfig,
 ) -> tuple[ContainerRecord, list[str]]:
     for ref in filter(None, map(joined_container_ref, (host.pid_mode, host.ipc_mode))):
-        parts.index.get_referenced(ref)
-    config = merge_image_config(asked, image.config if image else ContainerConfig())
-    completed, warnings = complete_host_config(config, host, parts.settings)
+        deps.index.get_referenced(ref)
+    config = merge_image_config(requested, image.config if image else ContainerConfig())
+    completed, warnings = complete_host_config(config, host, deps.settings)
     config = complete_config(config, completed, id)
-    completed, wanted = links.resolve_links(completed, requested_endpoints(networking, config, completed), parts.index)
+    completed, endpoints = links.resolve_links(
+        completed, requested_endpoints(networking, config, completed), deps.index
+    )
     record = ContainerRecord(
         id=id,
         name=name,
         created=datetime.now(UTC),
-        image=asked.image,
+        image=requested.image,
         image_id=image.id if image else "",
         config=config,
         host=completed,
-        endpoints={canonical_network_name(network, parts.networks): settings for network, settings in wanted.items()},
+        endpoints={canonical_network_name(network, deps.networks): settings for network, settings in endpoints.items()},
         mounts=tuple(
-            _pin_image_mount(parts, point)
-            for point in parse_mounts(config, completed, lambda ref: parts.index.get_referenced(ref).record.mounts)
+            _pin_image_mount(deps, point)
+            for point in parse_mounts(config, completed, lambda ref: deps.index.get_referenced(ref).record.mounts)
         ),
     )
     return record, warnings
 
 
-def _pin_image_mount(parts: ContainerDeps, point: MountPoint) -> MountPoint:
+def _pin_image_mount(deps: ContainerDeps, point: MountPoint) -> MountPoint:
     """Pin an image mount to the image ID, so that moving the tag does not affect it."""
     if point.type != "image":
         return point
     try:
-        return msgspec.structs.replace(point, source=parts.images.resolve(point.source or point.name).id)
+        return msgspec.structs.replace(point, source=deps.images.resolve(point.source or point.name).id)
     except NotFound as error:
         raise InvalidArgument(f"{error.message}: pull an image before you mount it") from None
 
 
-async def _create_resources(parts: ContainerDeps, container: Container, image: Image | None) -> None:
-    parts.disk.save_draft(container.record)
+async def _create_resources(deps: ContainerDeps, container: Container, image: Image | None) -> None:
+    deps.disk.save_draft(container.record)
     await gather_pair(
-        parts.images.prepare(container.id, image, label=container.record.mount_label),
-        _acquire_volumes(parts, container),
+        deps.images.prepare(container.id, image, label=container.record.mount_label),
+        _acquire_volumes(deps, container),
     )
     for root, point in container.record.image_roots.items():
-        found = parts.images.resolve(point.source)
-        await parts.images.prepare(root, found, bare=True, label=container.record.mount_label)
+        mounted = deps.images.resolve(point.source)
+        await deps.images.prepare(root, mounted, bare=True, label=container.record.mount_label)
     if any(point.type == "volume" and point.copy for point in container.record.mounts):
-        await _populate_volumes(parts, container)
-    await parts.disk.commit(container.id)
+        await _populate_volumes(deps, container)
+    await deps.disk.commit(container.id)
 
 
-async def _acquire_volumes(parts: ContainerDeps, container: Container) -> None:
+async def _acquire_volumes(deps: ContainerDeps, container: Container) -> None:
     for point in container.record.mounts:
         if point.type == "volume":
-            await _ensure_volume(parts, point)
-            folder = await parts.volumes.acquire(point.name, container.id)
+            await _ensure_volume(deps, point)
+            directory = await deps.volumes.acquire(point.name, container.id)
             if point.subpath and point.rw and TASK_LABEL in container.labels:
-                await _create_subpath(folder, point)
+                await _create_subpath(directory, point)
 
 
-async def _create_subpath(folder: Path, point: MountPoint) -> None:
+async def _create_subpath(directory: Path, point: MountPoint) -> None:
     """Create a volume subpath, which may not exist yet for a task on a new node or in a new slot."""
     try:
-        await asyncio.to_thread(makedirs_beneath, folder, point.subpath)
+        await asyncio.to_thread(makedirs_beneath, directory, point.subpath)
     except OSError as error:
         reason = f"cannot make path {point.subpath!r} in volume {point.name}: {error.strerror}"
         raise InvalidArgument(reason, ("volume", point.name)) from None
 
 
-async def _ensure_volume(parts: ContainerDeps, point: MountPoint) -> None:
+async def _ensure_volume(deps: ContainerDeps, point: MountPoint) -> None:
     """Create the volume if it is missing. If the mount has driver options, they must match those of an existing volume."""
     if not point.anonymous and not point.driver_options:
         with suppress(NotFound):
-            parts.volumes.get(point.name)
+            deps.volumes.get(point.name)
             return
     if EXTERNAL_LABEL in point.labels:
         raise InvalidArgument(
@@ -172,44 +174,44 @@ async def _ensure_volume(parts: ContainerDeps, point: MountPoint) -> None:
             ("volume", point.name),
         )
     labels = {**point.labels, ANONYMOUS_LABEL: ""} if point.anonymous else point.labels
-    await parts.volumes.create(point.name, options=point.driver_options, labels=labels)
+    await deps.volumes.create(point.name, options=point.driver_options, labels=labels)
 
 
-async def _populate_volumes(parts: ContainerDeps, container: Container) -> None:
+async def _populate_volumes(deps: ContainerDeps, container: Container) -> None:
     """Populate empty volumes with the image's files at their mount points."""
-    root = await parts.images.mount(container.id)
+    root = await deps.images.mount(container.id)
     try:
         for point in container.record.mounts:
-            wanted = point.type == "volume" and point.copy
-            if wanted and (source := _resolve_image_dir(root, point.destination)) is not None:
-                await parts.volumes.populate(point.name, source, point.subpath)
+            populate = point.type == "volume" and point.copy
+            if populate and (source := _resolve_image_dir(root, point.destination)) is not None:
+                await deps.volumes.populate(point.name, source, point.subpath)
     finally:
-        await parts.images.unmount(container.id)
+        await deps.images.unmount(container.id)
 
 
 def _resolve_image_dir(root: Path, destination: str) -> Path | None:
     """Return the image's directory at `destination`, resolving symlinks inside the image, or None if there is none."""
-    top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    root_fd = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        fd = open_in_root(top, destination, os.O_PATH | os.O_DIRECTORY)
+        fd = open_in_root(root_fd, destination, os.O_PATH | os.O_DIRECTORY)
     except OSError:
         return None
     finally:
-        os.close(top)
+        os.close(root_fd)
     try:
         return Path(os.readlink(f"/proc/self/fd/{fd}"))
     finally:
         os.close(fd)
 
 
-def rename(parts: ContainerDeps, container: Container, name: str) -> None:
+def rename(deps: ContainerDeps, container: Container, name: str) -> None:
     """Rename a container. Raises InvalidArgument, Conflict."""
     name = name.removeprefix("/")
     if name == container.name:
         raise Conflict("Renaming a container with the same name as its current name", ("container", name))
     old = container.name
-    with parts.index.reserve_name(name, container.id):
+    with deps.index.reserve_name(name, container.id):
         container.set_record(name=name)
-    parts.index.release_name(old)
-    parts.networks.rename(container.id, name)
-    parts.publish_event(container, "rename", {"oldName": f"/{old}"})
+    deps.index.release_name(old)
+    deps.networks.rename(container.id, name)
+    deps.publish_event(container, "rename", {"oldName": f"/{old}"})

@@ -47,32 +47,32 @@ class ExecInstance:
     def running(self) -> bool:
         return self.handle is not None and self.exit_code is None
 
-    def is_expired(self, limit: float) -> bool:
-        """Return whether the exec exited before `limit` (monotonic seconds) or can no longer start."""
+    def is_expired(self, cutoff: float) -> bool:
+        """Return whether the exec exited before `cutoff` (monotonic seconds) or can no longer start."""
         if self.exit_code is not None:
-            return self.ended_at < limit
+            return self.ended_at < cutoff
         return not self.starting and not self.container.running
 
     def inspect(self) -> dict[str, Any]:
         """Return the response to GET /exec/{id}/json."""
-        wish = self.wish
+        request = self.wish
         return {
             "ID": self.id,
             "Running": self.running,
             "ExitCode": self.exit_code,
             "ProcessConfig": {
-                "tty": wish.tty,
-                "entrypoint": wish.cmd[0],
-                "arguments": wish.cmd[1:],
-                "privileged": wish.privileged,
-                "user": wish.user,
+                "tty": request.tty,
+                "entrypoint": request.cmd[0],
+                "arguments": request.cmd[1:],
+                "privileged": request.privileged,
+                "user": request.user,
             },
-            "OpenStdin": wish.attach_stdin,
-            "OpenStderr": wish.attach_stderr,
-            "OpenStdout": wish.attach_stdout,
+            "OpenStdin": request.attach_stdin,
+            "OpenStderr": request.attach_stderr,
+            "OpenStdout": request.attach_stdout,
             "CanRemove": self.exit_code is not None,
             "ContainerID": self.container.id,
-            "DetachKeys": wish.detach_keys,
+            "DetachKeys": request.detach_keys,
             "Pid": self.handle.pid if self.handle else 0,
         }
 
@@ -93,10 +93,10 @@ class ExecManager:
         _check_can_exec(container)
         resolve_exec_user(container, wish)
         self._prune_expired()
-        made = ExecInstance(hex_id(), container, wish)
-        self._by_id[made.id] = made
-        self._publish(made, f"exec_create: {' '.join(wish.cmd)}")
-        return made
+        instance = ExecInstance(hex_id(), container, wish)
+        self._by_id[instance.id] = instance
+        self._publish(instance, f"exec_create: {' '.join(wish.cmd)}")
+        return instance
 
     def get(self, id: str) -> ExecInstance:
         try:
@@ -106,76 +106,76 @@ class ExecManager:
 
     def get_startable(self, id: str) -> ExecInstance:
         """Return an exec whose container can run it. Raises NotFound, or Conflict if the container is not running."""
-        found = self.get(id)
-        _check_can_exec(found.container)
-        return found
+        instance = self.get(id)
+        _check_can_exec(instance.container)
+        return instance
 
-    def claim(self, claimed: ExecInstance) -> None:
+    def claim(self, instance: ExecInstance) -> None:
         """Reserve an exec for starting. Raises Conflict if it has already been started."""
-        if claimed.exit_code is not None:
-            raise Conflict(f"Error: Exec command {claimed.id} has already run", ("exec", claimed.id))
-        if claimed.starting:
-            raise Conflict(f"Error: Exec command {claimed.id} is already running", ("exec", claimed.id))
-        claimed.starting = True
+        if instance.exit_code is not None:
+            raise Conflict(f"Error: Exec command {instance.id} has already run", ("exec", instance.id))
+        if instance.starting:
+            raise Conflict(f"Error: Exec command {instance.id} is already running", ("exec", instance.id))
+        instance.starting = True
 
-    async def start(self, claimed: ExecInstance, console_size: list[int] | None = None) -> StdioStreams:
+    async def start(self, instance: ExecInstance, console_size: list[int] | None = None) -> StdioStreams:
         """Start a claimed exec and return its streams, which the caller must close. A failed start ends it with Docker's exit code."""
-        wish = (
-            claimed.wish if console_size is None else msgspec.structs.replace(claimed.wish, console_size=console_size)
+        request = (
+            instance.wish if console_size is None else msgspec.structs.replace(instance.wish, console_size=console_size)
         )
         try:
-            wanted = build_exec_process(claimed.container, wish)
-            owner = map_to_host_ids(claimed.container.pid, wanted["user"])
-            spec = ExecSpec(id=claimed.id, process=wanted, tty=wish.tty, stdin=wish.attach_stdin, owner=owner)
-            handle = await self._runtime.exec(claimed.container.id, spec)
+            process = build_exec_process(instance.container, request)
+            owner = map_to_host_ids(instance.container.pid, process["user"])
+            spec = ExecSpec(id=instance.id, process=process, tty=request.tty, stdin=request.attach_stdin, owner=owner)
+            handle = await self._runtime.exec(instance.container.id, spec)
         except ShoalError as error:
-            self._record_exit(claimed, error.exit_code if isinstance(error, StartFailed) else 126)
+            self._record_exit(instance, error.exit_code if isinstance(error, StartFailed) else 126)
             raise
-        apply_low_nofile_limit(handle.pid, claimed.container.host.ulimits)
-        if wish.tty and wish.console_size:
+        apply_low_nofile_limit(handle.pid, instance.container.host.ulimits)
+        if request.tty and request.console_size:
             with suppress(Conflict):  # it has already exited
-                handle.resize(*wish.console_size)  # some runtimes ignore the size in the process spec
-        claimed.handle = handle
-        claimed.begun.set()
-        self._publish(claimed, f"exec_start: {' '.join(wish.cmd)}")
-        handle.on_exit(lambda code: self._on_exit(claimed, code))
+                handle.resize(*request.console_size)  # some runtimes ignore the size in the process spec
+        instance.handle = handle
+        instance.begun.set()
+        self._publish(instance, f"exec_start: {' '.join(request.cmd)}")
+        handle.on_exit(lambda code: self._on_exit(instance, code))
         return handle.streams
 
     async def resize(self, id: str, height: int, width: int) -> None:
         """Resize the exec's terminal, waiting for a start in progress. Raises Conflict if it is not running."""
-        found = self.get(id)
-        if found.starting:
-            await found.begun.wait()
-        if found.handle is None or not found.running:
+        instance = self.get(id)
+        if instance.starting:
+            await instance.begun.wait()
+        if instance.handle is None or not instance.running:
             raise Conflict(f"exec {id} is not running", ("exec", id))
-        found.handle.resize(height, width)
+        instance.handle.resize(height, width)
 
-    def hang_up(self, left: ExecInstance) -> None:
+    def hang_up(self, instance: ExecInstance) -> None:
         """Send SIGHUP to an exec whose client has disconnected, since no client can reattach to it."""
-        if left.handle is not None and left.running:
-            left.handle.hang_up()
+        if instance.handle is not None and instance.running:
+            instance.handle.hang_up()
 
-    def publish_detach(self, left: ExecInstance) -> None:
+    def publish_detach(self, instance: ExecInstance) -> None:
         """Publish the event for a client that typed the detach keys."""
-        self._publish(left, "exec_detach")
+        self._publish(instance, "exec_detach")
 
-    def _on_exit(self, dead: ExecInstance, code: int) -> None:
-        self._record_exit(dead, code)
-        self._publish(dead, "exec_die", exitCode=str(code))
+    def _on_exit(self, instance: ExecInstance, code: int) -> None:
+        self._record_exit(instance, code)
+        self._publish(instance, "exec_die", exitCode=str(code))
 
-    def _record_exit(self, over: ExecInstance, code: int) -> None:
-        over.exit_code = code
-        over.ended_at = time.monotonic()
-        over.begun.set()
-        over.over.set()
+    def _record_exit(self, instance: ExecInstance, code: int) -> None:
+        instance.exit_code = code
+        instance.ended_at = time.monotonic()
+        instance.begun.set()
+        instance.over.set()
 
     def _prune_expired(self) -> None:
-        limit = time.monotonic() - EXEC_RETENTION
-        self._by_id = {id: kept for id, kept in self._by_id.items() if not kept.is_expired(limit)}
+        cutoff = time.monotonic() - EXEC_RETENTION
+        self._by_id = {id: instance for id, instance in self._by_id.items() if not instance.is_expired(cutoff)}
 
-    def _publish(self, about: ExecInstance, action: str, **attributes: str) -> None:
-        container = about.container
-        attributes = container.event_attributes | {"execID": about.id} | attributes
+    def _publish(self, instance: ExecInstance, action: str, **attributes: str) -> None:
+        container = instance.container
+        attributes = container.event_attributes | {"execID": instance.id} | attributes
         self._events.publish("container", action, container.id, attributes)
 
 

@@ -55,10 +55,10 @@ async def _freeze(container: Container, group: Cgroup) -> None:
 
 def thaw_container(container: Container) -> None:
     """Thaw a container that this module froze. Idempotent."""
-    mark = container.bundle / _MARKER_FILE
-    if mark.exists():
+    marker = container.bundle / _MARKER_FILE
+    if marker.exists():
         _cgroup_of(container).thaw()
-        mark.unlink(missing_ok=True)
+        marker.unlink(missing_ok=True)
 
 
 def _cgroup_of(container: Container) -> Cgroup:
@@ -71,16 +71,16 @@ async def _thaw_watchdog(groups: Sequence[Cgroup]) -> AsyncIterator[None]:
     if not groups:
         yield
         return
-    words = [str(word) for group in groups for word in group.thaw_command]
-    guard = await asyncio.create_subprocess_exec(
-        "sh", "-c", _WATCHDOG_SCRIPT, "sh", str(MAX_FREEZE_SECONDS), *words,
+    args = [str(arg) for group in groups for arg in group.thaw_command]
+    watchdog = await asyncio.create_subprocess_exec(
+        "sh", "-c", _WATCHDOG_SCRIPT, "sh", str(MAX_FREEZE_SECONDS), *args,
         stdin=PIPE, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True,
     )  # fmt: skip
     try:
         yield
     finally:
-        if guard.returncode is None:
-            guard.kill()  # it must not undo a later pause by a user
-        assert guard.stdin is not None
-        guard.stdin.close()
-        await guard.wait()
+        if watchdog.returncode is None:
+            watchdog.kill()  # it must not undo a later pause by a user
+        assert watchdog.stdin is not None
+        watchdog.stdin.close()
+        await watchdog.wait()

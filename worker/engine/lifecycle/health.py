@@ -19,7 +19,7 @@ from worker.engine.container.record import ContainerState, Health, HealthResult
 from worker.engine.spec.health_config import healthcheck_retries, healthcheck_seconds, is_healthcheck_enabled
 from worker.runtime.base import ExecHandle, ExecSpec
 
-_MAX_OUTPUT_BYTES = 4096  # bytes
+_MAX_OUTPUT_BYTES = 4096
 _MAX_RESULTS = 5
 _DEFAULT_SHELL = ["/bin/sh", "-c"]
 
@@ -29,27 +29,27 @@ def initial_health(container: Container) -> Health | None:
     return Health() if is_healthcheck_enabled(container.config.healthcheck) else None
 
 
-async def watch_health(parts: ContainerDeps, container: Container) -> None:
+async def watch_health(deps: ContainerDeps, container: Container) -> None:
     """Probe the container until the current run ends."""
     check = container.config.healthcheck
     assert check is not None
     ended, clock = container.ended.next_occurrence(), asyncio.get_running_loop().time
-    began = clock() - _uptime(container.state)  # read the wall clock only once, because it can jump
+    started_at = clock() - _uptime(container.state)  # read the wall clock only once, because it can jump
     while True:
-        await asyncio.wait({ended}, timeout=next_probe_delay(container.state.health, check, clock() - began))
+        await asyncio.wait({ended}, timeout=next_probe_delay(container.state.health, check, clock() - started_at))
         if ended.done():
             return
         if container.paused:
             continue
-        asked, passed = clock(), clock() - began
+        probed_at, uptime = clock(), clock() - started_at
         try:
-            result = await _probe(parts, container, check)
+            result = await _probe(deps, container, check)
         except NotFound:  # the container has just exited
             return
-        if result.exit_code and container.frozen_until > asked:
+        if result.exit_code and container.frozen_until > probed_at:
             continue  # it was frozen during the probe
         if container.active and container.state.health is not None and not ended.done():
-            _update_health(parts, container, apply_probe_result(container.state, result, check, passed))
+            _update_health(deps, container, apply_probe_result(container.state, result, check, uptime))
 
 
 def _uptime(state: ContainerState) -> float:
@@ -62,41 +62,41 @@ def next_probe_delay(health: Health | None, check: HealthConfig, passed: float) 
 
     A long start interval is cut short one regular interval after the start period ends.
     """
-    interval, left = healthcheck_seconds(check, "interval"), healthcheck_seconds(check, "start_period") - passed
-    if left > 0 and health is not None and health.status == "starting":
-        return min(healthcheck_seconds(check, "start_interval"), left + interval)
+    interval, remaining = healthcheck_seconds(check, "interval"), healthcheck_seconds(check, "start_period") - passed
+    if remaining > 0 and health is not None and health.status == "starting":
+        return min(healthcheck_seconds(check, "start_interval"), remaining + interval)
     return interval
 
 
-def _update_health(parts: ContainerDeps, container: Container, health: Health) -> None:
-    before = container.state.health
+def _update_health(deps: ContainerDeps, container: Container, health: Health) -> None:
+    previous = container.state.health
     container.record_health(health)
-    if before is None or before.status != health.status:
-        parts.publish_event(container, f"health_status: {health.status}")
+    if previous is None or previous.status != health.status:
+        deps.publish_event(container, f"health_status: {health.status}")
 
 
-def apply_probe_result(state: ContainerState, result: HealthResult, check: HealthConfig, passed: float) -> Health:
-    """Return the health after a probe that began `passed` seconds after the start.
+def apply_probe_result(state: ContainerState, result: HealthResult, check: HealthConfig, uptime: float) -> Health:
+    """Return the health after a probe that began `uptime` seconds after the start.
 
     As in Docker, failures during the start period do not count while the status is still starting.
     """
     health = state.health or Health()
     log = (*health.log, result)[-_MAX_RESULTS:]
-    said = health.said if state.manually_stopped else result.output
+    output = health.said if state.manually_stopped else result.output
     if result.exit_code == 0:
-        return Health(status="healthy", failing_streak=0, log=log, said=said)
-    excused = health.status == "starting" and passed < healthcheck_seconds(check, "start_period")
-    streak = health.failing_streak + (not excused)
-    status = "unhealthy" if not excused and streak >= healthcheck_retries(check) else health.status
-    return Health(status=status, failing_streak=streak, log=log, said=said)
+        return Health(status="healthy", failing_streak=0, log=log, said=output)
+    in_grace = health.status == "starting" and uptime < healthcheck_seconds(check, "start_period")
+    streak = health.failing_streak + (not in_grace)
+    status = "unhealthy" if not in_grace and streak >= healthcheck_retries(check) else health.status
+    return Health(status=status, failing_streak=streak, log=log, said=output)
 
 
-async def _probe(parts: ContainerDeps, container: Container, check: HealthConfig) -> HealthResult:
+async def _probe(deps: ContainerDeps, container: Container, check: HealthConfig) -> HealthResult:
     """Run one probe. Raises NotFound if the runtime has deleted the container."""
     start = datetime.now(UTC)
     try:
         spec = ExecSpec(id=ids.hex_id(), process=_probe_process(container, check))
-        code, output = await _exec_probe(parts, container, spec, healthcheck_seconds(check, "timeout"))
+        code, output = await _exec_probe(deps, container, spec, healthcheck_seconds(check, "timeout"))
     except NotFound:
         raise
     except ShoalError as error:
@@ -107,30 +107,30 @@ async def _probe(parts: ContainerDeps, container: Container, check: HealthConfig
 def _probe_process(container: Container, check: HealthConfig) -> dict[str, Any]:
     """Return the container's OCI process with the probe's command, keeping its user, environment and capabilities."""
     process: dict[str, Any] = json.loads((container.bundle / "config.json").read_bytes())["process"]
-    kind, *words = check.test
-    arguments = words if kind == "CMD" else [*(container.config.shell or _DEFAULT_SHELL), *words]
+    kind, *command = check.test
+    arguments = command if kind == "CMD" else [*(container.config.shell or _DEFAULT_SHELL), *command]
     return process | {"args": arguments, "terminal": False}
 
 
-async def _exec_probe(parts: ContainerDeps, container: Container, spec: ExecSpec, timeout: float) -> tuple[int, str]:
+async def _exec_probe(deps: ContainerDeps, container: Container, spec: ExecSpec, timeout: float) -> tuple[int, str]:
     """Run the probe and return its exit code and output. Publishes the usual exec events, as Docker does."""
-    about, command = {"execID": spec.id}, " ".join(spec.process["args"])
-    parts.publish_event(container, f"exec_create: {command}", about)
-    handle = await parts.runtime.exec(container.id, spec)
-    parts.publish_event(container, f"exec_start: {command}", about)
+    attributes, command = {"execID": spec.id}, " ".join(spec.process["args"])
+    deps.publish_event(container, f"exec_create: {command}", attributes)
+    handle = await deps.runtime.exec(container.id, spec)
+    deps.publish_event(container, f"exec_start: {command}", attributes)
     output = bytearray()
     try:
         async with asyncio.timeout(timeout):
             await _collect_output(handle, output)
-            ended = code = await handle.wait()
+            exit_code = code = await handle.wait()
     except TimeoutError:
         with suppress(ProcessLookupError):
             os.kill(handle.pid, signal.SIGKILL)
-        ended, code = await handle.wait(), -1
+        exit_code, code = await handle.wait(), -1
         output[:0] = f"Health check exceeded timeout ({_format_duration(timeout)}){': ' if output else ''}".encode()
     finally:
         handle.streams.close()
-    parts.publish_event(container, "exec_die", about | {"exitCode": str(ended)})
+    deps.publish_event(container, "exec_die", attributes | {"exitCode": str(exit_code)})
     return code, output.decode(errors="replace")
 
 

@@ -38,10 +38,10 @@ class LogCursor(msgspec.Struct, frozen=True):
 
     def skip_sent(self, lines: Sequence[LogLine]) -> Sequence[LogLine]:
         """Drop the lines already sent. `lines` must start with the first line at or after the cursor's timestamp."""
-        same = 0
-        while same < min(self.count, len(lines)) and lines[same].nanos == self.nanos:
-            same += 1
-        return lines[same:]
+        skipped = 0
+        while skipped < min(self.count, len(lines)) and lines[skipped].nanos == self.nanos:
+            skipped += 1
+        return lines[skipped:]
 
     def advance(self, lines: Sequence[LogLine]) -> LogCursor:
         last = lines[-1].nanos
@@ -55,8 +55,12 @@ def should_forward_logs(container: Container) -> bool:
 async def check_log_server(container: Container) -> None:
     """Check at container start that the log server is reachable, unless logging is non-blocking or async. Raises Unavailable."""
     options = container.host.log_config.config
-    waits = options.get("mode") != "non-blocking" and options.get("fluentd-async", "").lower() not in ("1", "t", "true")
-    if not should_forward_logs(container) or not waits:
+    blocking = options.get("mode") != "non-blocking" and options.get("fluentd-async", "").lower() not in (
+        "1",
+        "t",
+        "true",
+    )
+    if not should_forward_logs(container) or not blocking:
         return
     driver = _create_driver(container)
     try:
@@ -84,23 +88,23 @@ def _create_driver(container: Container) -> LogDriver:
     return LOG_DRIVERS[config.type][0](origin, config.config)
 
 
-async def forward_logs(parts: ContainerDeps, container: Container) -> None:
+async def forward_logs(deps: ContainerDeps, container: Container) -> None:
     """Forward lines until the current run has ended and all are sent, or the container is removed."""
-    file = parts.disk.container_dir(container.id) / "sent.json"
+    file = deps.disk.container_dir(container.id) / "sent.json"
     async with container.log_forward_lock:  # an earlier run's lines go first
-        position = _load_cursor(file)
+        cursor = _load_cursor(file)
         driver = _RetryingDriver(_create_driver(container), container)
-        fresh = True
+        first_batch = True
         try:
-            lines = parts.runtime.log(container.id, container.log_path)
-            async for batch in lines.read_batches(follow=True, since=position.nanos or None):
-                unsent = position.skip_sent(batch) if fresh else batch
-                fresh = fresh and not batch
+            reader = deps.runtime.log(container.id, container.log_path)
+            async for batch in reader.read_batches(follow=True, since=cursor.nanos or None):
+                unsent = cursor.skip_sent(batch) if first_batch else batch
+                first_batch = first_batch and not batch
                 if unsent:
                     if not await driver.send(unsent):
                         return
-                    position = position.advance(unsent)
-                    write_file(file, msgspec.json.encode(position), durable=False)
+                    cursor = cursor.advance(unsent)
+                    write_file(file, msgspec.json.encode(cursor), durable=False)
         finally:
             driver.close()
 

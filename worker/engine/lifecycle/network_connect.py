@@ -16,19 +16,19 @@ _SHARED_NETWORK_ERROR = (
 )
 
 
-async def connect(parts: ContainerDeps, container: Container, network: str, settings: EndpointSettings) -> None:
+async def connect(deps: ContainerDeps, container: Container, network: str, settings: EndpointSettings) -> None:
     """Connect a container to a network. For a stopped container, this replaces any existing endpoint settings.
 
     Raises NotFound for an unknown network, and Forbidden if the network mode rules it out or the running container is already
     connected.
     """
-    name = canonical_network_name(network, parts.networks)
+    name = canonical_network_name(network, deps.networks)
     async with container.lock:
         _check_can_connect(container, name, settings)
         if container.active:
             if name in container.record.endpoints:
                 raise Forbidden(f"endpoint with name {container.name} already exists in network {name}")
-            await parts.networks.connect(container.id, Attachment(network=name, settings=settings))
+            await deps.networks.connect(container.id, Attachment(network=name, settings=settings))
         container.set_record(endpoints={**container.record.endpoints, name: settings})
 
 
@@ -43,15 +43,15 @@ def _check_can_connect(container: Container, network: str, settings: EndpointSet
     check_endpoint(settings)
 
 
-async def disconnect(parts: ContainerDeps, container: Container, network: str, *, force: bool = False) -> None:
+async def disconnect(deps: ContainerDeps, container: Container, network: str, *, force: bool = False) -> None:
     """Disconnect a container from a network. Raises Forbidden if it is not connected."""
-    name = canonical_network_name(network, parts.networks)
+    name = canonical_network_name(network, deps.networks)
     async with container.lock:
         if name not in container.record.endpoints:
             raise Forbidden(f"container {container.id} is not connected to network {name}", ("container", container.id))
         if name == "host":
             raise Forbidden("container cannot be disconnected from host network or connected to host network")
         if container.active:
-            await parts.networks.disconnect(container.id, name, force=force)
-        left = {other: settings for other, settings in container.record.endpoints.items() if other != name}
-        container.set_record(endpoints=left)
+            await deps.networks.disconnect(container.id, name, force=force)
+        remaining = {other: settings for other, settings in container.record.endpoints.items() if other != name}
+        container.set_record(endpoints=remaining)

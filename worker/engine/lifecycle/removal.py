@@ -19,7 +19,7 @@ from worker.host.gather import gather_pair
 PRUNE_FILTERS = ("until", "label", "label!")
 
 
-async def remove(parts: ContainerDeps, container: Container, *, force: bool = False, volumes: bool = False) -> None:
+async def remove(deps: ContainerDeps, container: Container, *, force: bool = False, volumes: bool = False) -> None:
     """Remove a container. Raises Conflict if it is running and `force` is not set, or if it is already being removed."""
     if container.removing:
         raise Conflict(f"removal of container {container.name} is already in progress", ("container", container.id))
@@ -34,21 +34,21 @@ async def remove(parts: ContainerDeps, container: Container, *, force: bool = Fa
     container.removing = True
     try:
         container.restart_suppressed.set()
-        while not await _remove_if_stopped(parts, container, volumes=volumes):
+        while not await _remove_if_stopped(deps, container, volumes=volumes):
             if not force:
                 raise Conflict(f"container {container.name} was started while it was being removed: try again")
-            await kill(parts, container)
+            await kill(deps, container)
     finally:
         container.removing = False
 
 
-async def auto_remove_container(parts: ContainerDeps, container: Container) -> None:
+async def auto_remove_container(deps: ContainerDeps, container: Container) -> None:
     """Remove a container and its anonymous volumes, as `--rm` requires."""
     if not container.removing:
-        await remove(parts, container, volumes=True)
+        await remove(deps, container, volumes=True)
 
 
-async def _remove_if_stopped(parts: ContainerDeps, container: Container, *, volumes: bool) -> bool:
+async def _remove_if_stopped(deps: ContainerDeps, container: Container, *, volumes: bool) -> bool:
     """Remove the container unless it is running, in which case return False. Waits for a start in progress."""
     async with container.lock:
         if container.active:
@@ -58,63 +58,63 @@ async def _remove_if_stopped(parts: ContainerDeps, container: Container, *, volu
         try:
             if log_forwarding.should_forward_logs(container):
                 await log_forwarding.flush_logs(container)
-            parts.disk.mark_removing(container.id, volumes=volumes)
-            await destroy_container(parts, container.record, volumes=volumes)
+            deps.disk.mark_removing(container.id, volumes=volumes)
+            await destroy_container(deps, container.record, volumes=volumes)
         except BaseException:
             container.state = container.state_with(status="dead")
             raise
-        parts.index.remove(container)
-    parts.publish_event(container, "destroy")
+        deps.index.remove(container)
+    deps.publish_event(container, "destroy")
     container.attach_waiters.fail(NotFound(f"No such container: {container.id}", ("container", container.id)))
     for waiters in (container.ended, container.removed):
         waiters.fire(container.state)
     return True
 
 
-async def prune(parts: ContainerDeps, containers: Sequence[Container], filters: Filters) -> tuple[list[str], int]:
+async def prune(deps: ContainerDeps, containers: Sequence[Container], filters: Filters) -> tuple[list[str], int]:
     """Remove the stopped containers that match `filters`. Return their IDs and the total bytes of their writable layers."""
-    limits = [parse_datetime(text) for text in filters.values("until")]
-    gone, freed = [], 0
+    cutoffs = [parse_datetime(text) for text in filters.values("until")]
+    removed, freed = [], 0
     for container in containers:
-        old = all(container.record.created < limit for limit in limits)
+        old = all(container.record.created < cutoff for cutoff in cutoffs)
         if old and _is_stopped(container) and filters.matches_labels(container.labels):
             try:
-                size = (await parts.images.usage(container.id))[0]
-                await remove(parts, container)
+                size = (await deps.images.usage(container.id))[0]
+                await remove(deps, container)
             except (Conflict, NotFound):
                 continue  # started or removed concurrently
-            gone.append(container.id)
+            removed.append(container.id)
             freed += size
-    return gone, freed
+    return removed, freed
 
 
 def _is_stopped(container: Container) -> bool:
     return container.state.status in ("created", "exited", "dead") and not container.active and not container.removing
 
 
-async def clean_up_run(parts: ContainerDeps, id: str, record: ContainerRecord | None) -> None:
+async def clean_up_run(deps: ContainerDeps, id: str, record: ContainerRecord | None) -> None:
     """Release the processes, network and mounts of a finished run or a failed start. The container keeps its volume references.
 
     Every step here and in `destroy_container` is idempotent, so that recovery can repeat it.
     """
-    await gather_pair(parts.networks.close(id), parts.runtime.delete(id, force=True))
-    bundle_mounts.unmount_all(parts.disk.bundle_dir(id))
+    await gather_pair(deps.networks.close(id), deps.runtime.delete(id, force=True))
+    bundle_mounts.unmount_all(deps.disk.bundle_dir(id))
     for root in (id, *(record.image_roots if record else ())):
-        await parts.images.unmount(root)
+        await deps.images.unmount(root)
     for point in record.mounts if record else ():
         if point.type == "volume":
-            await parts.volumes.deactivate(point.name, id)
+            await deps.volumes.deactivate(point.name, id)
 
 
-async def destroy_container(parts: ContainerDeps, record: ContainerRecord, *, volumes: bool) -> None:
+async def destroy_container(deps: ContainerDeps, record: ContainerRecord, *, volumes: bool) -> None:
     """Release all resources of a container. With `volumes`, also remove its anonymous volumes unless they are in use."""
-    await clean_up_run(parts, record.id, record)
+    await clean_up_run(deps, record.id, record)
     for root in (record.id, *record.image_roots):
-        await parts.images.release(root)
+        await deps.images.release(root)
     for point in record.mounts:
         if point.type == "volume":
-            await parts.volumes.release(point.name, record.id)
+            await deps.volumes.release(point.name, record.id)
             if volumes and point.anonymous:
                 with suppress(NotFound, Conflict):
-                    await parts.volumes.remove(point.name)
-    parts.disk.remove(record.id)
+                    await deps.volumes.remove(point.name)
+    deps.disk.remove(record.id)

@@ -27,7 +27,7 @@ _BACKOFF_RESET_UPTIME = 10.0  # seconds of running after which the restart backo
 MAX_START_RETRY_DELAY = 5.0  # seconds between start attempts while a dependency is unavailable
 
 
-async def start(parts: ContainerDeps, container: Container) -> bool:
+async def start(deps: ContainerDeps, container: Container) -> bool:
     """Start a container on a user's request. Return False if it is already running. Raises Conflict or the start error."""
     try:
         async with container.lock:
@@ -36,38 +36,38 @@ async def start(parts: ContainerDeps, container: Container) -> bool:
                 return False
             container.restart_suppressed.clear()
             container.backoff.reset()
-            await _start_run(parts, container, restart_count=0)
+            await _start_run(deps, container, restart_count=0)
     except BaseException:
         if container.host.auto_remove and not container.active and container.state.status == "created":
-            await asyncio.shield(auto_remove_container(parts, container))
+            await asyncio.shield(auto_remove_container(deps, container))
         raise
     return True
 
 
 async def restart(
-    parts: ContainerDeps, container: Container, timeout: int | None, signal: str, company: StopHook
+    deps: ContainerDeps, container: Container, timeout: int | None, signal: str, stop_hook: StopHook
 ) -> None:
     """Stop the container, as `stopping.stop` does, and start it again."""
     _check_not_finished(container)
     try:
         with container.user_restart():
-            async with company(container):
-                await stop(parts, container, timeout, signal)
-                await start(parts, container)
-                parts.publish_event(container, "restart")
+            async with stop_hook(container):
+                await stop(deps, container, timeout, signal)
+                await start(deps, container)
+                deps.publish_event(container, "restart")
     except BaseException:
         if not container.active:  # watchers are waiting for a next run that will not come
-            parts.publish_event(container, "die", {"exitCode": str(container.state.exit_code)})
+            deps.publish_event(container, "die", {"exitCode": str(container.state.exit_code)})
         raise
     finally:
-        await asyncio.shield(_apply_auto_remove(parts, container))
+        await asyncio.shield(_apply_auto_remove(deps, container))
 
 
-async def _apply_auto_remove(parts: ContainerDeps, container: Container) -> None:
+async def _apply_auto_remove(deps: ContainerDeps, container: Container) -> None:
     """Apply `--rm` if the run has ended and no restart is in progress."""
-    over = container.state.status == "exited" and not container.active and not container.is_alive
-    if container.host.auto_remove and over:
-        await auto_remove_container(parts, container)
+    stopped = container.state.status == "exited" and not container.active and not container.is_alive
+    if container.host.auto_remove and stopped:
+        await auto_remove_container(deps, container)
 
 
 def _check_startable(container: Container) -> None:
@@ -87,33 +87,33 @@ def _check_not_finished(container: Container) -> None:
         )
 
 
-async def _start_run(parts: ContainerDeps, container: Container, *, restart_count: int) -> None:
+async def _start_run(deps: ContainerDeps, container: Container, *, restart_count: int) -> None:
     """Start one run, leaving the container stopped on failure. The caller holds the lock."""
-    parts.runtime.warm_up()
+    deps.runtime.warm_up()
     container.set_state(starting=True)
     try:
         await log_forwarding.check_log_server(container)
-        pid = await create_run(parts, container)
+        pid = await create_run(deps, container)
         apply_low_nofile_limit(pid, container.host.ulimits)
-        await container.attach_waiters.attach_all(parts.runtime, container.id)
-        await parts.runtime.start(container.id)
+        await container.attach_waiters.attach_all(deps.runtime, container.id)
+        await deps.runtime.start(container.id)
     except BaseException as error:
-        await asyncio.shield(_roll_back_start(parts, container, error))
+        await asyncio.shield(_roll_back_start(deps, container, error))
         raise
     container.active = True
     container.set_state(
         status="running", starting=False, pid=pid, exit_code=0, error="", oom_killed=False, manually_stopped=False,
         started_at=datetime.now(UTC), restart_count=restart_count, health=initial_health(container),
     )  # fmt: skip
-    parts.publish_event(container, "start")
-    links.refresh_parent_hosts(parts, container)
-    watch_run(parts, container)
+    deps.publish_event(container, "start")
+    links.refresh_parent_hosts(deps, container)
+    watch_run(deps, container)
 
 
-async def _roll_back_start(parts: ContainerDeps, container: Container, error: BaseException) -> None:
+async def _roll_back_start(deps: ContainerDeps, container: Container, error: BaseException) -> None:
     """Release the resources of a failed start and record the error."""
     try:
-        await clean_up_run(parts, container.id, container.record)
+        await clean_up_run(deps, container.id, container.record)
     finally:
         message = error.message if isinstance(error, ShoalError) else str(error)
         code = error.exit_code if isinstance(error, StartFailed) else 128
@@ -123,65 +123,65 @@ async def _roll_back_start(parts: ContainerDeps, container: Container, error: Ba
         container.attach_waiters.fail(failure)
 
 
-def watch_run(parts: ContainerDeps, container: Container) -> None:
+def watch_run(deps: ContainerDeps, container: Container) -> None:
     """Spawn the background tasks of a run: the exit watcher, log forwarding and health checks."""
     container.active = True
-    parts.background.spawn(f"end of {container.name}", _watch_exit(parts, container))
+    deps.background.spawn(f"end of {container.name}", _watch_exit(deps, container))
     if log_forwarding.should_forward_logs(container):
-        parts.background.spawn(f"log of {container.name}", log_forwarding.forward_logs(parts, container))
+        deps.background.spawn(f"log of {container.name}", log_forwarding.forward_logs(deps, container))
     if container.state.health is not None:
-        parts.background.spawn(f"health of {container.name}", watch_health(parts, container))
+        deps.background.spawn(f"health of {container.name}", watch_health(deps, container))
 
 
-async def _watch_exit(parts: ContainerDeps, container: Container) -> None:
-    deaf = parts.runtime.on_oom(container.id, lambda: _on_oom_kill(parts, container))
+async def _watch_exit(deps: ContainerDeps, container: Container) -> None:
+    unsubscribe = deps.runtime.on_oom(container.id, lambda: _on_oom_kill(deps, container))
     try:
-        exit = await parts.runtime.wait(container.id)
+        exit = await deps.runtime.wait(container.id)
     finally:
-        deaf()
+        unsubscribe()
     async with container.lock:
-        delay = await _finish_run(parts, container, exit)
+        delay = await _finish_run(deps, container, exit)
     if delay is not None:
-        await restart_later(parts, container, delay)
+        await restart_later(deps, container, delay)
     else:
-        await _apply_auto_remove(parts, container)
+        await _apply_auto_remove(deps, container)
 
 
-def _on_oom_kill(parts: ContainerDeps, container: Container) -> None:
+def _on_oom_kill(deps: ContainerDeps, container: Container) -> None:
     """Record that the kernel OOM-killed one of the container's processes. The container itself may keep running."""
     if not container.state.oom_killed:
         container.set_state(oom_killed=True)
-        parts.publish_event(container, "oom")
+        deps.publish_event(container, "oom")
 
 
-async def _finish_run(parts: ContainerDeps, container: Container, exit: ExitStatus) -> float | None:
+async def _finish_run(deps: ContainerDeps, container: Container, exit: ExitStatus) -> float | None:
     """Clean up an exited run, then publish its exit. Return the seconds until the next run, or None for no restart.
 
     The order matters: a listener may immediately remove the container or its network, or reuse its ports.
     """
-    before = container.state
+    previous = container.state
     delay = next_restart_delay(container, exit)
-    end = {
+    changes = {
         "status": "exited" if delay is None else "restarting", "pid": 0, "exit_code": exit.code, "oom_killed": exit.oom_killed,
-        "finished_at": exit.finished_at, "restart_count": before.restart_count + (delay is not None),
+        "finished_at": exit.finished_at, "restart_count": previous.restart_count + (delay is not None),
     }  # fmt: skip
-    container.save_pending_state(**end)  # the cleanup deletes the file with the exit code
+    container.save_pending_state(**changes)  # the cleanup deletes the file with the exit code
     try:
-        await clean_up_run(parts, container.id, container.record)
+        await clean_up_run(deps, container.id, container.record)
     finally:
         container.active = False
         if delay is not None and container.restart_suppressed.is_set():  # stopped during the cleanup
-            delay, end = None, {**end, "status": "exited", "restart_count": before.restart_count}
-        container.set_state(**end)
-        if exit.oom_killed and not before.oom_killed:
-            parts.publish_event(container, "oom")
-        seconds = (exit.finished_at - before.started_at).total_seconds() if before.started_at else 0
-        parts.publish_event(container, "die", {"exitCode": str(exit.code), "execDuration": str(max(0, int(seconds)))})
+            delay, changes = None, {**changes, "status": "exited", "restart_count": previous.restart_count}
+        container.set_state(**changes)
+        if exit.oom_killed and not previous.oom_killed:
+            deps.publish_event(container, "oom")
+        seconds = (exit.finished_at - previous.started_at).total_seconds() if previous.started_at else 0
+        deps.publish_event(container, "die", {"exitCode": str(exit.code), "execDuration": str(max(0, int(seconds)))})
         container.ended.fire(container.state)
     return delay
 
 
-async def restart_later(parts: ContainerDeps, container: Container, delay: float) -> None:
+async def restart_later(deps: ContainerDeps, container: Container, delay: float) -> None:
     """Restart after `delay` seconds, unless the container is stopped or removed first.
 
     Keeps retrying while a dependency is unavailable, as the managers are after a power failure.
@@ -192,7 +192,7 @@ async def restart_later(parts: ContainerDeps, container: Container, delay: float
             if container.restart_suppressed.is_set():
                 return
             try:
-                await _start_run(parts, container, restart_count=container.state.restart_count)
+                await _start_run(deps, container, restart_count=container.state.restart_count)
                 return
             except Unavailable:
                 container.set_state(status="restarting")
@@ -203,8 +203,8 @@ def next_restart_delay(container: Container, exit: ExitStatus) -> float | None:
     if container.restart_suppressed.is_set() or not should_restart(container, exit.code):
         return None
     started = container.state.started_at
-    settled = started is not None and (exit.finished_at - started).total_seconds() >= _BACKOFF_RESET_UPTIME
-    if settled:
+    stable = started is not None and (exit.finished_at - started).total_seconds() >= _BACKOFF_RESET_UPTIME
+    if stable:
         container.backoff.reset()
     return container.backoff.next_delay()
 

@@ -23,62 +23,62 @@ _EXIT_POLL_INTERVAL = 0.05
 log = structlog.get_logger()
 
 
-async def stop(parts: ContainerDeps, container: Container, timeout: int | None = None, signal: str = "") -> bool:
+async def stop(deps: ContainerDeps, container: Container, timeout: int | None = None, signal: str = "") -> bool:
     """Stop a container. Return False if it was not running.
 
     `timeout` is in seconds: negative waits forever, and None uses the container's setting.
     """
-    number = parse_signal(signal) if signal else stop_signal(container)
+    signum = parse_signal(signal) if signal else stop_signal(container)
     if container.restarting and await _cancel_restart(container):
         return True
     if not container.active:
         return False
     grace = stop_grace_period(container) if timeout is None else timeout
-    await _terminate(parts, container, number, grace)
-    parts.publish_event(container, "stop")
+    await _terminate(deps, container, signum, grace)
+    deps.publish_event(container, "stop")
     return True
 
 
-async def _terminate(parts: ContainerDeps, container: Container, number: int, grace: int) -> None:
-    """Send signal `number`, then SIGKILL after `grace` seconds. Return once the run is cleaned up."""
+async def _terminate(deps: ContainerDeps, container: Container, signum: int, grace: int) -> None:
+    """Send signal `signum`, then SIGKILL after `grace` seconds. Return once the run is cleaned up."""
     ended = container.ended.next_occurrence()
     _mark_manually_stopped(container)
-    await signal_container(parts, container, number)
-    if container.active and number != signals.SIGKILL:
+    await signal_container(deps, container, signum)
+    if container.active and signum != signals.SIGKILL:
         await asyncio.wait({ended}, timeout=None if grace < 0 else grace)
     if container.active and not ended.done():
-        if number != signals.SIGKILL:
-            await signal_container(parts, container, signals.SIGKILL)
+        if signum != signals.SIGKILL:
+            await signal_container(deps, container, signals.SIGKILL)
         await ended
 
 
-async def signal_container(parts: ContainerDeps, container: Container, number: int) -> None:
+async def signal_container(deps: ContainerDeps, container: Container, signum: int) -> None:
     """Signal a container, thawing it first so that it can react. A container that has just exited is ignored."""
     thaw_container(container)  # the grace period is already running, and a volume snapshot can be retried
-    if container.paused and number != signals.SIGKILL:
+    if container.paused and signum != signals.SIGKILL:
         with suppress(Conflict):
-            await unpause(parts, container)
+            await unpause(deps, container)
     try:
-        await parts.runtime.kill(container.id, number)
+        await deps.runtime.kill(container.id, signum)
     except (Conflict, NotFound):
         return
-    parts.publish_event(container, "kill", {"signal": str(number)})
+    deps.publish_event(container, "kill", {"signal": str(signum)})
 
 
-async def kill(parts: ContainerDeps, container: Container, signal: str = "") -> None:
+async def kill(deps: ContainerDeps, container: Container, signal: str = "") -> None:
     """Send a signal, SIGKILL by default. After SIGKILL, wait for the exit. Raises Conflict if the container is not running."""
-    number = parse_signal(signal) if signal else int(signals.SIGKILL)
+    signum = parse_signal(signal) if signal else int(signals.SIGKILL)
     if container.restarting and await _cancel_restart(container):
         return
     if not container.running:
         raise Conflict(f"cannot kill container: {container.name}: container {container.id} is not running")
-    if number == signals.SIGKILL:
-        await _terminate(parts, container, number, 0)
+    if signum == signals.SIGKILL:
+        await _terminate(deps, container, signum, 0)
     else:
-        if number == stop_signal(container):
+        if signum == stop_signal(container):
             _mark_manually_stopped(container)
-        await parts.runtime.kill(container.id, number)
-        parts.publish_event(container, "kill", {"signal": str(number)})
+        await deps.runtime.kill(container.id, signum)
+        deps.publish_event(container, "kill", {"signal": str(signum)})
 
 
 def _mark_manually_stopped(container: Container) -> None:
@@ -105,7 +105,7 @@ def stop_grace_period(container: Container) -> int:
     return DEFAULT_STOP_TIMEOUT if container.config.stop_timeout is None else container.config.stop_timeout
 
 
-async def pause(parts: ContainerDeps, container: Container) -> None:
+async def pause(deps: ContainerDeps, container: Container) -> None:
     """Pause a container. Raises Conflict if it is not running or is already paused."""
     async with container.lock:
         if container.restarting:
@@ -114,53 +114,53 @@ async def pause(parts: ContainerDeps, container: Container) -> None:
             raise Conflict(f"Container {container.id} is not running")
         if container.paused:
             raise Conflict(f"Container {container.id} is already paused")
-        await parts.runtime.pause(container.id)
+        await deps.runtime.pause(container.id)
         container.set_state(status="paused")
-    parts.publish_event(container, "pause")
+    deps.publish_event(container, "pause")
 
 
-async def unpause(parts: ContainerDeps, container: Container) -> None:
+async def unpause(deps: ContainerDeps, container: Container) -> None:
     """Unpause a container. Raises Conflict if it is not paused."""
     async with container.lock:
         if not container.paused:
             raise Conflict(f"Container {container.id} is not paused")
-        await parts.runtime.resume(container.id)
+        await deps.runtime.resume(container.id)
         container.set_state(status="running")
-    parts.publish_event(container, "unpause")
+    deps.publish_event(container, "unpause")
 
 
 def is_host_shutting_down() -> bool:
     """Return whether systemd reports that the host is shutting down; False without systemd. Blocking."""
     command = ["systemctl", "is-system-running"]
     try:
-        said = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=10, check=False).stdout
+        output = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=10, check=False).stdout
     except (OSError, subprocess.TimeoutExpired):
         return False
-    return said == b"stopping\n"
+    return output == b"stopping\n"
 
 
-async def stop_all_for_shutdown(parts: ContainerDeps) -> None:
+async def stop_all_for_shutdown(deps: ContainerDeps) -> None:
     """Stop all containers for a host shutdown, each with its own stop signal and timeout.
 
     Otherwise they would wait for init's final SIGKILL, which systemd sends after 90 seconds. Their saved state is left unchanged,
     so the next daemon detects the reboot and applies the restart policies. Background tasks have already stopped, so this daemon
     does not record the exits.
     """
-    running = [container for container in parts.index if container.running and container.state.pid]
+    running = [container for container in deps.index if container.running and container.state.pid]
     log.info("the machine goes down: containers are stopped", count=len(running))
-    await asyncio.gather(*(_stop_for_shutdown(parts, container) for container in running))
+    await asyncio.gather(*(_stop_for_shutdown(deps, container) for container in running))
 
 
-async def _stop_for_shutdown(parts: ContainerDeps, container: Container) -> None:
+async def _stop_for_shutdown(deps: ContainerDeps, container: Container) -> None:
     pid, grace = container.state.pid, stop_grace_period(container)
-    await signal_container(parts, container, stop_signal(container))
+    await signal_container(deps, container, stop_signal(container))
     if not await _poll_for_exit(pid, MAX_SHUTDOWN_GRACE if grace < 0 else min(grace, MAX_SHUTDOWN_GRACE)):
-        await signal_container(parts, container, signals.SIGKILL)
+        await signal_container(deps, container, signals.SIGKILL)
         await _poll_for_exit(pid, _KILL_TIMEOUT)
 
 
-async def _poll_for_exit(pid: int, seconds: float) -> bool:
-    for _ in range(int(seconds / _EXIT_POLL_INTERVAL)):
+async def _poll_for_exit(pid: int, timeout: float) -> bool:
+    for _ in range(int(timeout / _EXIT_POLL_INTERVAL)):
         if not os.path.exists(f"/proc/{pid}"):
             return True
         await asyncio.sleep(_EXIT_POLL_INTERVAL)

@@ -46,7 +46,7 @@ class UpdateRequest(Resources, frozen=True, kw_only=True):
     restart_policy: RestartPolicy | None = None
 
 
-async def update(parts: ContainerDeps, container: Container, request: UpdateRequest) -> list[str]:
+async def update(deps: ContainerDeps, container: Container, request: UpdateRequest) -> list[str]:
     """Apply an update and return warnings. Raises InvalidArgument, Unsupported, Conflict."""
     if container.removing:
         raise Conflict(
@@ -61,13 +61,13 @@ async def update(parts: ContainerDeps, container: Container, request: UpdateRequ
                 completed, restart_policy=_validate_policy(container, request.restart_policy)
             )
         if container.running and changes:
-            await parts.runtime.update(
+            await deps.runtime.update(
                 container.id, oci_resources(_with_device_resets(container.host, completed), changing=True)
             )
             if "ulimits" in changes:
                 warnings.append("Ulimits count from the container's next start")
         container.set_record(host=completed)
-    parts.publish_event(container, "update")
+    deps.publish_event(container, "update")
     return warnings
 
 
@@ -97,16 +97,16 @@ def _with_device_resets(old: Resources, new: Resources) -> Resources:
     changes: dict[str, Any] = {}
     for name in PER_DEVICE_FIELDS:
         limited = {device.path for device in getattr(new, name)}
-        gone = [
+        removed = [
             device.path for device in getattr(old, name) if device.path not in limited and os.path.exists(device.path)
         ]
-        free = [
+        resets = [
             ThrottleDevice(path=path, rate=UNLIMITED_RATE)
             if name in _THROTTLE_FIELDS
             else WeightDevice(path=path, weight=_DEFAULT_BLKIO_WEIGHT)
-            for path in gone
+            for path in removed
         ]
-        changes[name] = [*getattr(new, name), *free]
+        changes[name] = [*getattr(new, name), *resets]
     return msgspec.structs.replace(new, **changes)
 
 

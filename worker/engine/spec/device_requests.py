@@ -42,36 +42,36 @@ def _no_driver_message(request: DeviceRequest) -> str:
     return f'could not select device driver "{request.driver}" with capabilities: {capabilities}'
 
 
-def inject_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], folders: Sequence[str]) -> None:
+def inject_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], spec_dirs: Sequence[str]) -> None:
     """Apply the CDI edits of the requested devices to an OCI config. Raises InvalidArgument for unknown devices."""
     if not requests:
         return
-    found = discover_cdi_devices(folders)
-    for note in found.notes:
+    cdi = discover_cdi_devices(spec_dirs)
+    for note in cdi.notes:
         log.warning("a CDI file does not count as it is", reason=note)
-    done: list[ContainerEdits] = []
+    applied: list[ContainerEdits] = []
     for name in dict.fromkeys(
-        name for request in requests for name in _requested_device_names(request, found.devices, folders)
+        name for request in requests for name in _requested_device_names(request, cdi.devices, spec_dirs)
     ):
-        if name not in found.devices:
-            reason = "; ".join([f"no valid file in {', '.join(folders)} has it", *found.notes])
+        if name not in cdi.devices:
+            reason = "; ".join([f"no valid file in {', '.join(spec_dirs)} has it", *cdi.notes])
             raise InvalidArgument(f"CDI device injection failed: unresolvable CDI devices {name}: {reason}")
-        for edits in found.devices[name]:
-            if not any(edits is other for other in done):
-                done.append(edits)
+        for edits in cdi.devices[name]:
+            if not any(edits is other for other in applied):
+                applied.append(edits)
                 _apply_edits(spec, edits)
 
 
 def _requested_device_names(
-    request: DeviceRequest, known: Mapping[str, object], folders: Sequence[str]
+    request: DeviceRequest, available: Mapping[str, object], spec_dirs: Sequence[str]
 ) -> Iterator[str]:
     if request.driver == "cdi":
         yield from request.device_ids or ()
         return
     kinds = [_GPU_KINDS[request.driver]] if request.driver else list(_GPU_KINDS.values())
-    kind = next((kind for kind in kinds if any(name.startswith(f"{kind}=") for name in known)), None)
+    kind = next((kind for kind in kinds if any(name.startswith(f"{kind}=") for name in available)), None)
     if kind is None:
-        raise InvalidArgument(f"{_no_driver_message(request)}: no CDI file in {', '.join(folders)} describes a GPU")
+        raise InvalidArgument(f"{_no_driver_message(request)}: no CDI file in {', '.join(spec_dirs)} describes a GPU")
     ids = request.device_ids or (["all"] if request.count == -1 else map(str, range(request.count)))
     yield from (name if _is_qualified(name) else f"{kind}={name}" for name in ids)
 
@@ -79,23 +79,23 @@ def _requested_device_names(
 def _apply_edits(spec: dict[str, Any], edits: ContainerEdits) -> None:
     """Apply CDI edits as the reference implementation does (container-device-interface, pkg/cdi/container-edits.go)."""
     process, linux = spec["process"], spec["linux"]
-    named = {text.partition("=")[0] for text in edits.env}
-    process["env"] = [text for text in process["env"] if text.partition("=")[0] not in named] + edits.env
+    overridden = {text.partition("=")[0] for text in edits.env}
+    process["env"] = [text for text in process["env"] if text.partition("=")[0] not in overridden] + edits.env
     groups = [*process["user"].get("additionalGids", ()), *filter(None, edits.additional_gids)]
     process["user"]["additionalGids"] = list(dict.fromkeys(groups))
     for device in edits.device_nodes:
-        made = _build_device_node(device, process["user"])
-        linux["devices"] = [*(other for other in linux["devices"] if other["path"] != made["path"]), made]
-        if made["type"] in ("b", "c") and device.permissions != "none":
+        node = _build_device_node(device, process["user"])
+        linux["devices"] = [*(other for other in linux["devices"] if other["path"] != node["path"]), node]
+        if node["type"] in ("b", "c") and device.permissions != "none":
             linux["resources"]["devices"].append(
-                device_cgroup_rule(made["type"], made["major"], made["minor"], device.permissions or "rwm")
+                device_cgroup_rule(node["type"], node["major"], node["minor"], device.permissions or "rwm")
             )
     if edits.mounts:
         _add_mounts(spec, edits.mounts)
     for hook in edits.hooks:
-        shape = {"path": hook.path, "args": hook.args, "env": hook.env, "timeout": hook.timeout}
-        kept = {name: value for name, value in shape.items() if value}
-        spec.setdefault("hooks", {}).setdefault(hook.hook_name, []).append(kept)
+        fields = {"path": hook.path, "args": hook.args, "env": hook.env, "timeout": hook.timeout}
+        oci_hook = {name: value for name, value in fields.items() if value}
+        spec.setdefault("hooks", {}).setdefault(hook.hook_name, []).append(oci_hook)
     if edits.intel_rdt:
         linux["intelRdt"] = edits.intel_rdt
 
@@ -105,11 +105,11 @@ def _build_device_node(device: DeviceNode, user: Mapping[str, Any]) -> dict[str,
 
     Raises InvalidArgument if it needs a host device that is missing.
     """
-    made: dict[str, Any] = {"type": device.type, "major": device.major, "minor": device.minor}
+    node: dict[str, Any] = {"type": device.type, "major": device.major, "minor": device.minor}
     if not (device.type == "p" or (device.type and device.major)):
         path = os.path.realpath(device.host_path or device.path)
-        made = {"type": "p"} if Path(path).is_fifo() else oci_device_node(path, device.path)
-    return made | {
+        node = {"type": "p"} if Path(path).is_fifo() else oci_device_node(path, device.path)
+    return node | {
         "path": str(Path(device.path)),
         "fileMode": 0o666 if device.file_mode is None else device.file_mode,
         "uid": user["uid"] if device.uid is None else device.uid,
@@ -119,7 +119,7 @@ def _build_device_node(device: DeviceNode, user: Mapping[str, Any]) -> dict[str,
 
 def _add_mounts(spec: dict[str, Any], mounts: Sequence[CdiMount]) -> None:
     """Add CDI mounts, replacing those with the same destination. Parents are sorted first, so that no mount hides another."""
-    made = {
+    added = {
         os.path.normpath(mount.container_path): {
             "destination": mount.container_path,
             "source": mount.host_path,
@@ -128,7 +128,7 @@ def _add_mounts(spec: dict[str, Any], mounts: Sequence[CdiMount]) -> None:
         }
         for mount in mounts
     }
-    kept = [mount for mount in spec["mounts"] if os.path.normpath(mount["destination"]) not in made]
+    existing = [mount for mount in spec["mounts"] if os.path.normpath(mount["destination"]) not in added]
     spec["mounts"] = sorted(
-        [*kept, *made.values()], key=lambda mount: os.path.normpath(mount["destination"]).count("/")
+        [*existing, *added.values()], key=lambda mount: os.path.normpath(mount["destination"]).count("/")
     )

@@ -50,10 +50,10 @@ def oci_devices(host: HostConfig) -> tuple[list[dict[str, Any]], list[dict[str, 
         return nodes, [{"allow": True, "access": "rwm"}]
     nodes, rules = [], _default_rules()
     for mapping in host.devices:
-        for path, inside in _expand_mapping(mapping):
-            found = oci_device_node(path, inside)
-            nodes.append(found)
-            rules.append(device_cgroup_rule(found["type"], found["major"], found["minor"], mapping.cgroup_permissions))
+        for path, target in _expand_mapping(mapping):
+            node = oci_device_node(path, target)
+            nodes.append(node)
+            rules.append(device_cgroup_rule(node["type"], node["major"], node["minor"], mapping.cgroup_permissions))
     return nodes, rules + [_parse_rule(text) for text in host.device_cgroup_rules]
 
 
@@ -64,37 +64,37 @@ def _default_rules() -> list[dict[str, Any]]:
 
 
 def device_cgroup_rule(kind: str, major: int | None, minor: int | None, access: str) -> dict[str, Any]:
-    found = {"allow": True, "type": kind, "major": major, "minor": minor, "access": access}
-    return {name: value for name, value in found.items() if value is not None}
+    rule = {"allow": True, "type": kind, "major": major, "minor": minor, "access": access}
+    return {name: value for name, value in rule.items() if value is not None}
 
 
 def _parse_rule(text: str) -> dict[str, Any]:
-    found = _RULE_PATTERN.fullmatch(text)
-    assert found is not None  # already validated by check_devices()
-    kind, major, minor, access = found.groups()
+    match = _RULE_PATTERN.fullmatch(text)
+    assert match is not None  # already validated by check_devices()
+    kind, major, minor, access = match.groups()
     return device_cgroup_rule(kind, None if major == "*" else int(major), None if minor == "*" else int(minor), access)
 
 
 def _expand_mapping(mapping: DeviceMapping) -> Iterator[tuple[str, str]]:
     """Yield (host path, container path) for a device, or for every device in a directory."""
-    inside = mapping.path_in_container or mapping.path_on_host
+    target = mapping.path_in_container or mapping.path_on_host
     path = os.path.realpath(mapping.path_on_host)
     if not os.path.isdir(path):
-        yield path, inside
+        yield path, target
         return
-    for folder, _, names in os.walk(path):
+    for directory, _, names in os.walk(path):
         for name in sorted(names):
-            full = os.path.join(folder, name)
+            full = os.path.join(directory, name)
             if _is_device(full):
-                yield full, inside + full.removeprefix(path)
+                yield full, target + full.removeprefix(path)
 
 
 def _host_devices() -> Iterator[str]:
-    for folder, folders, names in os.walk("/dev"):
-        if folder == "/dev":
-            folders[:] = [name for name in folders if name not in _SKIPPED_DEV_DIRS]
+    for directory, subdirs, names in os.walk("/dev"):
+        if directory == "/dev":
+            subdirs[:] = [name for name in subdirs if name not in _SKIPPED_DEV_DIRS]
         for name in names:
-            path = os.path.join(folder, name)
+            path = os.path.join(directory, name)
             if path != "/dev/console" and not os.path.islink(path) and _is_device(path):
                 yield path
 
@@ -107,7 +107,7 @@ def _is_device(path: str) -> bool:
     return stat.S_ISCHR(mode) or stat.S_ISBLK(mode)
 
 
-def oci_device_node(path: str, inside: str) -> dict[str, Any]:
+def oci_device_node(path: str, target: str) -> dict[str, Any]:
     """Return the OCI description of a host device. Raises InvalidArgument if `path` is not a device."""
     try:
         status = os.stat(path)
@@ -122,7 +122,7 @@ def oci_device_node(path: str, inside: str) -> dict[str, Any]:
             ("device", path),
         )
     return {
-        "path": str(Path(inside)),
+        "path": str(Path(target)),
         "type": "b" if stat.S_ISBLK(status.st_mode) else "c",
         "major": os.major(status.st_rdev),
         "minor": os.minor(status.st_rdev),

@@ -79,33 +79,33 @@ def link_names(container: Container, index: ContainerIndex) -> list[str]:
     ]
 
 
-def link_hosts(container: Container, parts: ContainerDeps) -> tuple[ExtraHost, ...]:
+def link_hosts(container: Container, deps: ContainerDeps) -> tuple[ExtraHost, ...]:
     """Return the /etc/hosts entries for the running linked containers."""
-    found: list[ExtraHost] = []
-    for alias, other in linked_containers(container, parts.index):
-        endpoint = _bridge_endpoint(parts, other)
+    hosts: list[ExtraHost] = []
+    for alias, other in linked_containers(container, deps.index):
+        endpoint = _bridge_endpoint(deps, other)
         names = tuple(dict.fromkeys((alias, other.config.hostname, other.name)))
         addresses = (endpoint.ip_address, endpoint.global_ipv6_address) if endpoint else ()
-        found += [ExtraHost(address=address, names=names) for address in addresses if address]
-    return tuple(found)
+        hosts += [ExtraHost(address=address, names=names) for address in addresses if address]
+    return tuple(hosts)
 
 
-def _bridge_endpoint(parts: ContainerDeps, container: Container) -> EndpointSettings | None:
-    sandbox = parts.networks.sandbox(container.id)
+def _bridge_endpoint(deps: ContainerDeps, container: Container) -> EndpointSettings | None:
+    sandbox = deps.networks.sandbox(container.id)
     return sandbox.endpoints.get(_BRIDGE) if sandbox else None
 
 
-def link_environment(container: Container, parts: ContainerDeps) -> list[str]:
+def link_environment(container: Container, deps: ContainerDeps) -> list[str]:
     """Return the NAME=VALUE variables of all links. Raises Conflict if a linked container is not running or not on the default bridge."""
-    found: list[str] = []
-    for alias, other in linked_containers(container, parts.index):
+    env: list[str] = []
+    for alias, other in linked_containers(container, deps.index):
         if not other.running:
             raise Conflict(f"Cannot link to a non running container: /{other.name} AS /{container.name}/{alias}")
-        endpoint = _bridge_endpoint(parts, other)
+        endpoint = _bridge_endpoint(deps, other)
         if endpoint is None:
             raise Conflict(f"Cannot link to /{other.name}, as it does not belong to the default network")
-        found += _link_variables(f"/{container.name}/{alias}", endpoint.ip_address, other)
-    return found
+        env += _link_variables(f"/{container.name}/{alias}", endpoint.ip_address, other)
+    return env
 
 
 def _link_variables(name: str, address: str, other: Container) -> Iterator[str]:
@@ -115,11 +115,11 @@ def _link_variables(name: str, address: str, other: Container) -> Iterator[str]:
         number, protocol = exposed[0]
         yield f"{prefix}_PORT={protocol}://{address}:{number}"
     for first, last in _port_ranges(exposed):
-        begin = f"{prefix}_PORT_{first[0]}_{first[1].upper()}"
-        yield f"{begin}_START={first[1]}://{address}:{first[0]}"
-        yield f"{begin}_PORT_START={first[0]}"
-        yield f"{begin}_END={last[1]}://{address}:{last[0]}"
-        yield f"{begin}_PORT_END={last[0]}"
+        range_prefix = f"{prefix}_PORT_{first[0]}_{first[1].upper()}"
+        yield f"{range_prefix}_START={first[1]}://{address}:{first[0]}"
+        yield f"{range_prefix}_PORT_START={first[0]}"
+        yield f"{range_prefix}_END={last[1]}://{address}:{last[0]}"
+        yield f"{range_prefix}_PORT_END={last[0]}"
     for number, protocol in exposed:
         port = f"{prefix}_PORT_{number}_{protocol.upper()}"
         yield f"{port}={protocol}://{address}:{number}"
@@ -135,37 +135,37 @@ def _link_variables(name: str, address: str, other: Container) -> Iterator[str]:
 
 def _port_ranges(ports: Sequence[tuple[int, str]]) -> Iterator[tuple[tuple[int, str], tuple[int, str]]]:
     """Yield the first and last port of each range of three or more consecutive ports."""
-    breaks = [n + 1 for n, (one, next) in enumerate(pairwise(ports)) if next[0] != one[0] + 1]
-    for begin, end in pairwise([0, *breaks, len(ports)]):
-        if end - begin > 2:
-            yield ports[begin], ports[end - 1]
+    breaks = [n + 1 for n, (port, following) in enumerate(pairwise(ports)) if following[0] != port[0] + 1]
+    for start, end in pairwise([0, *breaks, len(ports)]):
+        if end - start > 2:
+            yield ports[start], ports[end - 1]
 
 
-def refresh_parent_hosts(parts: ContainerDeps, changed: Container) -> None:
+def refresh_parent_hosts(deps: ContainerDeps, changed: Container) -> None:
     """Update /etc/hosts in the running containers that link to `changed`."""
-    for parent in parts.index.link_parents(changed.id):
+    for parent in deps.index.link_parents(changed.id):
         if parent.active:
-            parts.networks.set_links(parent.id, link_hosts(parent, parts))
+            deps.networks.set_links(parent.id, link_hosts(parent, deps))
 
 
 def find_link_target(index: ContainerIndex, ref: str) -> Container:
     """Return the target of a link name such as "web/database". Raises NotFound."""
     name, _, alias = ref.strip("/").partition("/")
-    for known, other in linked_containers(index.get(name), index):
-        if known == alias:
+    for link_alias, other in linked_containers(index.get(name), index):
+        if link_alias == alias:
             return other
     raise NotFound(f"No such container: {ref}", ("container", ref))
 
 
-def remove_link(parts: ContainerDeps, ref: str) -> None:
+def remove_link(deps: ContainerDeps, ref: str) -> None:
     """Remove a link, as in `docker rm --link web/database`. Raises InvalidArgument, NotFound."""
     name, slash, alias = ref.strip("/").partition("/")
     if not slash:
         raise InvalidArgument("Conflict, cannot remove the default link name of the container")
-    parent = parts.index.get(name)
-    kept = [text for text in parent.host.links or () if text.partition(":")[2] != alias]
-    if len(kept) == len(parent.host.links or ()):
+    parent = deps.index.get(name)
+    remaining = [text for text in parent.host.links or () if text.partition(":")[2] != alias]
+    if len(remaining) == len(parent.host.links or ()):
         raise NotFound(f"No such link: {ref}", ("container", parent.id))
-    parent.set_record(host=msgspec.structs.replace(parent.host, links=kept or None))
+    parent.set_record(host=msgspec.structs.replace(parent.host, links=remaining or None))
     if parent.active:
-        parts.networks.set_links(parent.id, link_hosts(parent, parts))
+        deps.networks.set_links(parent.id, link_hosts(parent, deps))

@@ -50,11 +50,11 @@ class LogLimits(NamedTuple):
     compress: bool = False
 
 
-def complete_log_config(wanted: LogConfig, settings: Settings) -> LogConfig:
+def complete_log_config(requested: LogConfig, settings: Settings) -> LogConfig:
     """Validate a log config and apply the daemon's default driver and, for that driver, its default options. Raises InvalidArgument."""
-    config = msgspec.structs.replace(wanted, type=wanted.type or settings.log_driver)
+    config = msgspec.structs.replace(requested, type=requested.type or settings.log_driver)
     if config.type == settings.log_driver != "none":
-        config = msgspec.structs.replace(config, config={**settings.log_opts, **wanted.config})
+        config = msgspec.structs.replace(config, config={**settings.log_opts, **requested.config})
     if config.type not in _OPTIONS_BY_DRIVER:
         raise InvalidArgument(f"logger: no log driver named '{config.type}' is registered")
     for name, value in config.config.items():
@@ -130,10 +130,10 @@ def _check_tag(text: str) -> None:
 
 
 def _parse_size(text: str) -> int:
-    found = _SIZE_PATTERN.fullmatch(text.strip())
-    if found is None or int(found[1]) == 0:
+    match = _SIZE_PATTERN.fullmatch(text.strip())
+    if match is None or int(match[1]) == 0:
         raise InvalidArgument(f"invalid log size {text!r}: it looks like 10m")
-    return int(found[1]) << _UNIT_SHIFTS[(found[2] or "").lower()]
+    return int(match[1]) << _UNIT_SHIFTS[(match[2] or "").lower()]
 
 
 def log_attributes(container: Container) -> dict[str, str]:

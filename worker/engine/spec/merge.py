@@ -40,8 +40,8 @@ def merge_image_config(user: ContainerConfig, image: ContainerConfig) -> Contain
 
 def _merge_image_env(user: list[str], image: list[str]) -> list[str]:
     """Return the user's variables, followed by the image's variables that the user did not set."""
-    named = {text.partition("=")[0] for text in user}
-    return [*user, *(text for text in image if text.partition("=")[0] not in named)]
+    user_names = {text.partition("=")[0] for text in user}
+    return [*user, *(text for text in image if text.partition("=")[0] not in user_names)]
 
 
 def _merge_healthcheck(user: HealthConfig | None, image: HealthConfig | None) -> HealthConfig | None:
@@ -53,9 +53,9 @@ def _merge_healthcheck(user: HealthConfig | None, image: HealthConfig | None) ->
     return HealthConfig(**{field: getattr(user, field) or getattr(image, field) for field in fields})
 
 
-def merge_env(one: list[str], other: list[str]) -> list[str]:
-    """Merge two NAME=VALUE lists. `other` takes precedence."""
-    return [f"{name}={value}" for name, value in dict(text.split("=", 1) for text in (*one, *other)).items()]
+def merge_env(base: list[str], overrides: list[str]) -> list[str]:
+    """Merge two NAME=VALUE lists. `overrides` takes precedence."""
+    return [f"{name}={value}" for name, value in dict(text.split("=", 1) for text in (*base, *overrides)).items()]
 
 
 def build_environment(config: ContainerConfig, hostname: str, home: str) -> list[str]:
@@ -63,15 +63,15 @@ def build_environment(config: ContainerConfig, hostname: str, home: str) -> list
 
     As in Docker, an entry without "=" unsets the variable, and a missing or empty HOME defaults to `home`.
     """
-    found = dict(text.partition("=")[::2] for text in (DEFAULT_PATH, f"HOSTNAME={hostname}"))
+    env = dict(text.partition("=")[::2] for text in (DEFAULT_PATH, f"HOSTNAME={hostname}"))
     if config.tty:
-        found["TERM"] = "xterm"
+        env["TERM"] = "xterm"
     for text in config.env:
         name, equals, value = text.partition("=")
         if equals:
-            found[name] = value
+            env[name] = value
         else:
-            found.pop(name, None)
-    if not found.get("HOME"):
-        found["HOME"] = home
-    return [f"{name}={value}" for name, value in found.items()]
+            env.pop(name, None)
+    if not env.get("HOME"):
+        env["HOME"] = home
+    return [f"{name}={value}" for name, value in env.items()]

@@ -89,16 +89,16 @@ def parse_file_mounts(files: Iterable[Mount], mounts: Sequence[MountPoint]) -> t
 
 def without_recursive_read_only(point: MountPoint) -> MountPoint:
     """Leave the submounts of a read-only bind writable, unless recursive read-only was forced."""
-    plain = point.type == "bind" and not point.rw and point.recursive_read_only != "force"
-    return msgspec.structs.replace(point, recursive_read_only="off") if plain else point
+    applies = point.type == "bind" and not point.rw and point.recursive_read_only != "force"
+    return msgspec.structs.replace(point, recursive_read_only="off") if applies else point
 
 
-def inherit_volume(point: MountPoint, heritage: InheritedStorage) -> MountPoint:
+def inherit_volume(point: MountPoint, inherited: InheritedStorage) -> MountPoint:
     """Turn an anonymous volume into one that outlives the container, reusing the predecessor's volume if there is one."""
     if not point.anonymous or point.driver_options:
         return point
-    labels = {**point.labels, **heritage.labels, MOUNT_PATH_LABEL: point.destination, ANONYMOUS_LABEL: ""}
-    name = heritage.names.get(point.destination, point.name)
+    labels = {**point.labels, **inherited.labels, MOUNT_PATH_LABEL: point.destination, ANONYMOUS_LABEL: ""}
+    name = inherited.names.get(point.destination, point.name)
     return msgspec.structs.replace(point, name=name, labels=labels, anonymous=False)
 
 
@@ -193,9 +193,9 @@ def _parse_mount(mount: Mount) -> MountPoint:
         raise _invalid_mount_error(mount, "field Target must not be empty")
     if mount.consistency not in _CONSISTENCIES:
         raise _invalid_mount_error(mount, f'invalid consistency "{mount.consistency}"')
-    own = f"{kind}_options"
+    allowed = f"{kind}_options"
     for field in ("bind_options", "volume_options", "tmpfs_options", "image_options", "cluster_options"):
-        if field != own and getattr(mount, field) is not None:
+        if field != allowed and getattr(mount, field) is not None:
             raise _invalid_mount_error(mount, f"field {field.title().replace('_', '')} must not be specified")
     return parsers[kind](mount)
 
@@ -206,11 +206,11 @@ def _invalid_mount_error(mount: Mount, reason: str) -> InvalidArgument:
 
 def missing_source_message(source: str) -> str:
     """Return the error message for a bind source that does not exist."""
-    said = f"bind source path does not exist: {source}"
+    message = f"bind source path does not exist: {source}"
     if source not in _DOCKER_SOCKET_PATHS:
-        return said
+        return message
     return (
-        f"{said}. Shoal's socket is another one: mount /run/shoal/shoal.sock at this path in the container, or start the daemon with "
+        f"{message}. Shoal's socket is another one: mount /run/shoal/shoal.sock at this path in the container, or start the daemon with "
         f"--hosts unix:///run/shoal/shoal.sock --hosts unix://{source}"
     )
 

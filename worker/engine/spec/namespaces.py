@@ -31,9 +31,9 @@ def has_private_cgroupns(host: HostConfig, default: str = "") -> bool:
     If neither sets a mode, Docker's default applies: private on cgroup v2 and host on v1. On v1, privileged containers ignore
     `default`.
     """
-    modern = cgroup_hierarchies().version == 2
-    mode = host.cgroupns_mode or (default if modern or not host.privileged else "")
-    return mode == "private" or (not mode and modern)
+    is_v2 = cgroup_hierarchies().version == 2
+    mode = host.cgroupns_mode or (default if is_v2 or not host.privileged else "")
+    return mode == "private" or (not mode and is_v2)
 
 
 def check_namespace_modes(config: ContainerConfig, host: HostConfig) -> None:
@@ -58,15 +58,15 @@ def check_userns_compatible(host: HostConfig, settings: Settings) -> None:
         return
     if host.privileged:
         raise InvalidArgument(f"privileged mode is incompatible with user namespaces: {_USERNS_HINT}")
-    for what, mode in (("network", host.network_mode), ("PID", host.pid_mode)):
+    for kind, mode in (("network", host.network_mode), ("PID", host.pid_mode)):
         if mode == "host":
             raise InvalidArgument(
-                f"cannot share the host's {what} namespace when user namespaces are enabled: {_USERNS_HINT}"
+                f"cannot share the host's {kind} namespace when user namespaces are enabled: {_USERNS_HINT}"
             )
 
 
-def _check_mode(kind: str, mode: str, known: tuple[str, ...], *, join: bool = True) -> None:
-    if mode not in known and not (join and joined_container_ref(mode)):
+def _check_mode(kind: str, mode: str, allowed: tuple[str, ...], *, join: bool = True) -> None:
+    if mode not in allowed and not (join and joined_container_ref(mode)):
         raise InvalidArgument(f"invalid {kind} mode: {mode}")
 
 
@@ -88,15 +88,15 @@ def oci_namespaces(host: HostConfig, index: ContainerIndex, network: str | None)
 
     Raises as `get_namespace_donor` does if a container to join is missing or not running.
     """
-    found: list[dict[str, Any]] = [{"type": "mount"}]
+    namespaces: list[dict[str, Any]] = [{"type": "mount"}]
     for kind, mode in (("pid", host.pid_mode), ("ipc", host.ipc_mode), ("uts", host.uts_mode)):
         if mode != "host":
-            found.append({"type": kind} | _join_path(index, kind, joined_container_ref(mode)))
+            namespaces.append({"type": kind} | _join_path(index, kind, joined_container_ref(mode)))
     if network is not None:
-        found.append({"type": "network", "path": network})
+        namespaces.append({"type": "network", "path": network})
     if has_private_cgroupns(host):
-        found.append({"type": "cgroup"})
-    return found
+        namespaces.append({"type": "cgroup"})
+    return namespaces
 
 
 def _join_path(index: ContainerIndex, kind: str, ref: str) -> dict[str, str]:
@@ -109,11 +109,11 @@ def get_namespace_donor(index: ContainerIndex, ref: str, kind: str) -> Container
     Raises NotFound. If it is not running, raises Conflict for the network namespace and ShoalError for the others, as Docker
     does.
     """
-    other = index.get(ref)
-    if not other.running:
+    donor = index.get(ref)
+    if not donor.running:
         name, error = ("network", Conflict) if kind == "network" else (kind.upper(), ShoalError)
-        raise error(f"failed to join {name} namespace: container {other.id} is not running", ("container", other.id))
-    return other
+        raise error(f"failed to join {name} namespace: container {donor.id} is not running", ("container", donor.id))
+    return donor
 
 
 def ipc_donor(index: ContainerIndex, host: HostConfig) -> Container | None:
@@ -121,23 +121,23 @@ def ipc_donor(index: ContainerIndex, host: HostConfig) -> Container | None:
     ref = joined_container_ref(host.ipc_mode)
     if not ref:
         return None
-    other = get_namespace_donor(index, ref, "ipc")
-    if other.host.ipc_mode != "shareable":
+    donor = get_namespace_donor(index, ref, "ipc")
+    if donor.host.ipc_mode != "shareable":
         raise Conflict(
             f"cannot join IPC namespace of container {ref}: non-shareable IPC (hint: use IpcMode:shareable for the donor container)"
         )
-    return other
+    return donor
 
 
 def check_sysctls(host: HostConfig) -> None:
     """Raise InvalidArgument for a sysctl that is not namespaced or whose namespace is shared."""
     for name in host.sysctls:
-        plain = name.replace("/", ".")
-        if plain.startswith("net."):
+        dotted = name.replace("/", ".")
+        if dotted.startswith("net."):
             _check_not_shared(name, "network", host.network_mode)
-        elif plain in _IPC_SYSCTLS or plain.startswith("fs.mqueue."):
+        elif dotted in _IPC_SYSCTLS or dotted.startswith("fs.mqueue."):
             _check_not_shared(name, "IPC", host.ipc_mode)
-        elif plain in _UTS_SYSCTLS:
+        elif dotted in _UTS_SYSCTLS:
             _check_not_shared(name, "UTS", host.uts_mode)
         else:
             raise InvalidArgument(

@@ -41,12 +41,12 @@ async def open_sandbox(
     """Open the container's sandbox, or return that of the container whose network it shares. Raises NotFound, Conflict."""
     if not (ref := joined_container_ref(container.host.network_mode)):
         return await networks.open(sandbox_spec(container, links, users))
-    other = get_namespace_donor(index, ref, "network")
-    while further := joined_container_ref(other.host.network_mode):
-        other = get_namespace_donor(index, further, "network")
-    sandbox = networks.sandbox(other.id)
+    donor = get_namespace_donor(index, ref, "network")
+    while next_ref := joined_container_ref(donor.host.network_mode):
+        donor = get_namespace_donor(index, next_ref, "network")
+    sandbox = networks.sandbox(donor.id)
     if sandbox is None:
-        raise Conflict(f"container {ref} has no network to be shared", ("container", other.id))
+        raise Conflict(f"container {ref} has no network to be shared", ("container", donor.id))
     return sandbox
 
 

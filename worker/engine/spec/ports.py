@@ -29,7 +29,7 @@ def _parse_port_number(number: str, text: str, *, least: int) -> int:
 
 def exposed_ports(config: ContainerConfig) -> list[tuple[int, str]]:
     """Return all exposed ports, expanding ranges such as "8000-8010/tcp". Raises InvalidArgument."""
-    found = []
+    ports = []
     for text in config.exposed_ports:
         numbers, _, protocol = text.partition("/")
         first, _, last = numbers.partition("-")
@@ -37,26 +37,26 @@ def exposed_ports(config: ContainerConfig) -> list[tuple[int, str]]:
         high = parse_port(last)[0] if last else low
         if high < low:
             raise InvalidArgument(f"invalid port specification: {text!r}: the range ends before it begins")
-        found += [(number, kind) for number in range(low, high + 1)]
-    return found
+        ports += [(number, kind) for number in range(low, high + 1)]
+    return ports
 
 
 def port_mappings(config: ContainerConfig, host: HostConfig) -> tuple[PortMapping, ...]:
     """Return the ports to publish. Raises InvalidArgument."""
-    found = [
+    mappings = [
         mapping
         for text, bindings in host.port_bindings.items()
         for binding in bindings or ()
         for mapping in _parse_binding(*parse_port(text), binding)
     ]
     if host.publish_all_ports:
-        named = {(mapping.container_port, mapping.protocol) for mapping in found}
-        found += [
+        bound = {(mapping.container_port, mapping.protocol) for mapping in mappings}
+        mappings += [
             PortMapping(protocol=protocol, container_port=number)
             for number, protocol in exposed_ports(config)
-            if (number, protocol) not in named
+            if (number, protocol) not in bound
         ]
-    return tuple(found)
+    return tuple(mappings)
 
 
 def _parse_binding(number: int, protocol: str, binding: PortBinding) -> Iterator[PortMapping]:

@@ -114,12 +114,12 @@ def _check_cpuset(name: str, kind: str, text: str, available: str) -> None:
 
 def _parse_cpuset(text: str) -> set[int]:
     """Parse "0-2,5" into {0, 1, 2, 5}. Implausibly large ranges are truncated."""
-    found: set[int] = set()
+    numbers: set[int] = set()
     for part in text.split(","):
         first, _, last = part.partition("-")
         low, high = int(first), int(last or first)
-        found.update(range(low, min(high, low + 65_536) + 1))
-    return found
+        numbers.update(range(low, min(high, low + 65_536) + 1))
+    return numbers
 
 
 @cache
@@ -179,10 +179,10 @@ def _memory_changes(resources: Resources, warnings: list[str]) -> dict[str, obje
 
 def _has_cgroup_file(controller: str, v1_file: str, v2_file: str) -> bool:
     """Return whether the kernel has a limit's control file. A `v2_file` of "" means that cgroup v2 has no equivalent."""
-    where = cgroup_hierarchies()
-    if where.version == 1:
-        return controller in where.v1 and (where.v1[controller] / v1_file).exists()
-    return where.v2 is not None and bool(v2_file) and _has_v2_file(where.v2, v2_file)
+    cgroups = cgroup_hierarchies()
+    if cgroups.version == 1:
+        return controller in cgroups.v1 and (cgroups.v1[controller] / v1_file).exists()
+    return cgroups.v2 is not None and bool(v2_file) and _has_v2_file(cgroups.v2, v2_file)
 
 
 def _has_v2_file(mount: Path, file: str) -> bool:
@@ -199,10 +199,10 @@ def _has_v2_file(mount: Path, file: str) -> bool:
 def _block_io_changes(resources: Resources, warnings: list[str]) -> dict[str, object]:
     """Discard the block I/O limits that the kernel does not support, as Docker does."""
     changes: dict[str, object] = {}
-    for field, (v1_file, v2_file, what) in _BLOCK_IO_FILES.items():
+    for field, (v1_file, v2_file, feature) in _BLOCK_IO_FILES.items():
         value = getattr(resources, field)
         if value and not _has_cgroup_file("blkio", v1_file, v2_file):
-            warnings.append(f"Your kernel does not support {what} or the cgroup is not mounted. It is discarded.")
+            warnings.append(f"Your kernel does not support {feature} or the cgroup is not mounted. It is discarded.")
             changes[field] = type(value)()
     return changes
 

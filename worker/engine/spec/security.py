@@ -74,19 +74,19 @@ def _parse_bool(option: str, value: str) -> bool:
 
 
 def _parse_label(option: str, value: str) -> dict[str, str]:
-    word, _, wanted = value.partition(":")
-    if value != "disable" and (word not in selinux.LABEL_FIELDS or not wanted):
+    field, _, label = value.partition(":")
+    if value != "disable" and (field not in selinux.LABEL_FIELDS or not label):
         raise InvalidArgument(
             f'invalid --security-opt "{option}": use label=disable, or label=WORD:VALUE with one of {", ".join(selinux.LABEL_FIELDS)}'
         )
-    return {word: wanted}
+    return {field: label}
 
 
 def _parse_writable_cgroups(host: HostConfig, option: str, value: str) -> bool:
-    wanted = _parse_bool(option, value)
-    if wanted and not (has_private_cgroupns(host) and cgroup_hierarchies().version == 2):
+    writable = _parse_bool(option, value)
+    if writable and not (has_private_cgroupns(host) and cgroup_hierarchies().version == 2):
         raise Unsupported("writable-cgroups needs cgroup version 2 and a cgroup namespace of the container's own")
-    return wanted
+    return writable
 
 
 def _parse_seccomp(value: str) -> dict[str, Any] | Literal["unconfined"] | None:
@@ -119,8 +119,8 @@ def masked_paths(host: HostConfig, security: SecurityOptions) -> list[str]:
 @cache
 def _thermal_throttle_paths() -> list[str]:
     """Return the CPU thermal throttling paths, which leak information about other workloads."""
-    found = map(str, Path("/sys/devices/system/cpu").glob("cpu*/thermal_throttle"))
-    return sorted(found, key=lambda path: (len(path), path))
+    paths = map(str, Path("/sys/devices/system/cpu").glob("cpu*/thermal_throttle"))
+    return sorted(paths, key=lambda path: (len(path), path))
 
 
 def read_only_paths(host: HostConfig, security: SecurityOptions) -> list[str]:
@@ -129,20 +129,20 @@ def read_only_paths(host: HostConfig, security: SecurityOptions) -> list[str]:
     return [] if host.privileged or security.unmasked else list(_DEFAULT_READ_ONLY_PATHS)
 
 
-def choose_selinux_labels(host: HostConfig, parts: ContainerDeps) -> SelinuxLabels:
+def choose_selinux_labels(host: HostConfig, deps: ContainerDeps) -> SelinuxLabels:
     """Choose a container's SELinux labels. Raises Unsupported if labels are requested but SELinux is not in use.
 
     A container that is privileged or in the host's PID or IPC namespace runs with the daemon's label. One that joins another
     container gets that container's label, so that the two can communicate.
     """
-    wishes = parse_security(host).labels
-    if not selinux.is_enabled(parts.settings):
-        if wishes.keys() - {"disable"}:
+    options = parse_security(host).labels
+    if not selinux.is_enabled(deps.settings):
+        if options.keys() - {"disable"}:
             raise Unsupported("SELinux labels need a machine with SELinux, and shoald with --selinux-enabled")
         return SelinuxLabels()
     if host.privileged or "host" in (host.pid_mode, host.ipc_mode):
-        wishes = {"disable": ""}
-    for other in filter(None, map(joined_container_ref, (host.pid_mode, host.ipc_mode))):
-        if label := parts.index.get_referenced(other).record.process_label:
+        options = {"disable": ""}
+    for ref in filter(None, map(joined_container_ref, (host.pid_mode, host.ipc_mode))):
+        if label := deps.index.get_referenced(ref).record.process_label:
             return SelinuxLabels(label, selinux.choose_labels({"level": selinux.level_of(label)}, ()).files)
-    return selinux.choose_labels(wishes, {selinux.level_of(container.record.mount_label) for container in parts.index})
+    return selinux.choose_labels(options, {selinux.level_of(container.record.mount_label) for container in deps.index})

@@ -24,24 +24,24 @@ def parse_tmpfs_options(text: str) -> tuple[str, ...]:
 
 def tmpfs_mount_options(options: TmpfsOptions | None, *, read_only: bool) -> tuple[str, ...]:
     """Convert TmpfsOptions (size in bytes, numeric mode, and [name] or [name, value] entries) to mount options."""
-    chosen = [*_DEFAULT_OPTIONS, "ro" if read_only else "rw"]
+    flags = [*_DEFAULT_OPTIONS, "ro" if read_only else "rw"]
     if options is None:
-        return tuple(chosen)
+        return tuple(flags)
     if options.size_bytes < 0:
         raise InvalidArgument(f"invalid tmpfs size {options.size_bytes}")
     if options.size_bytes:
-        chosen.append(f"size={options.size_bytes}")
+        flags.append(f"size={options.size_bytes}")
     if options.mode:
-        chosen.append(f"mode={options.mode:o}")
-    return _merge_options(chosen, ("=".join(pair) for pair in options.options))
+        flags.append(f"mode={options.mode:o}")
+    return _merge_options(flags, ("=".join(pair) for pair in options.options))
 
 
 def _merge_options(base: Sequence[str], options: Iterable[str]) -> tuple[str, ...]:
     """Append `options` to `base`. Each option removes its opposite from the earlier ones."""
-    chosen = list(base)
+    merged = list(base)
     for option in options:
         if option not in _FLAGS and not _VALUE_OPTION_PATTERN.fullmatch(option):
             raise InvalidArgument(f"invalid tmpfs option [{option!r}]")
         opposite = _OPPOSITES.get(option) or next((o for o, n in _OPPOSITES.items() if n == option), None)
-        chosen = [other for other in chosen if other not in (option, opposite)] + [option]
-    return tuple(chosen)
+        merged = [other for other in merged if other not in (option, opposite)] + [option]
+    return tuple(merged)

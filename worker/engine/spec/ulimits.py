@@ -21,9 +21,9 @@ _MIN_RUNTIME_NOFILE = 64  # descriptors; crun applies the limit before it opens 
 _DEFAULT_NOFILE = Ulimit(name="nofile", soft=1024, hard=524288)
 
 
-def clamp_ulimits(wanted: Sequence[Ulimit], warnings: list[str]) -> list[Ulimit]:
+def clamp_ulimits(limits: Sequence[Ulimit], warnings: list[str]) -> list[Ulimit]:
     """Return the limits that can be set, adding a warning for each one that was lowered. -1 is unlimited. Raises InvalidArgument."""
-    return [_clamp(limit, warnings) for limit in wanted]
+    return [_clamp(limit, warnings) for limit in limits]
 
 
 def _clamp(limit: Ulimit, warnings: list[str]) -> Ulimit:
@@ -32,29 +32,29 @@ def _clamp(limit: Ulimit, warnings: list[str]) -> Ulimit:
     soft, hard = limit.soft, limit.hard
     if hard != -1 and (soft > hard or soft == -1):
         raise InvalidArgument(f"ulimit soft limit must be less than or equal to hard limit: {soft} > {hard}")
-    own = resource.getrlimit(_rlimit_number(limit.name))[1]
-    if own == -1 or _may_raise() or (hard != -1 and hard <= own):
+    ceiling = resource.getrlimit(_rlimit_number(limit.name))[1]
+    if ceiling == -1 or _may_raise() or (hard != -1 and hard <= ceiling):
         return limit
-    clamped = Ulimit(name=limit.name, soft=own if soft == -1 else min(soft, own), hard=own)
+    clamped = Ulimit(name=limit.name, soft=ceiling if soft == -1 else min(soft, ceiling), hard=ceiling)
     warnings.append(
-        f"ulimit {limit.name}={soft}:{hard} is above what this machine allows: {clamped.soft}:{own} is used"
+        f"ulimit {limit.name}={soft}:{hard} is above what this machine allows: {clamped.soft}:{ceiling} is used"
     )
     return clamped
 
 
 def oci_rlimits(limits: Iterable[Ulimit]) -> list[dict[str, object]]:
     """Return OCI's process.rlimits. A nofile limit too low for the runtime is raised here and set later by `apply_low_nofile_limit`."""
-    given = {"nofile": _default_nofile()} | {limit.name: limit for limit in limits}
+    by_name = {"nofile": _default_nofile()} | {limit.name: limit for limit in limits}
     return [
         {"type": f"RLIMIT_{limit.name.upper()}", "soft": limit.soft % 2**64, "hard": limit.hard % 2**64}
-        for limit in map(_raise_to_runtime_minimum, given.values())
+        for limit in map(_raise_to_runtime_minimum, by_name.values())
     ]
 
 
 def _default_nofile() -> Ulimit:
-    own = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    most = _DEFAULT_NOFILE.hard if own == -1 else min(own, _DEFAULT_NOFILE.hard)
-    return Ulimit(name=_DEFAULT_NOFILE.name, soft=min(_DEFAULT_NOFILE.soft, most), hard=most)
+    ceiling = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    hard = _DEFAULT_NOFILE.hard if ceiling == -1 else min(ceiling, _DEFAULT_NOFILE.hard)
+    return Ulimit(name=_DEFAULT_NOFILE.name, soft=min(_DEFAULT_NOFILE.soft, hard), hard=hard)
 
 
 def _raise_to_runtime_minimum(limit: Ulimit) -> Ulimit:

@@ -134,14 +134,13 @@ def _check_supported(host: HostConfig, settings: Settings) -> None:
     if host.storage_opt:
         raise Unsupported("--storage-opt is not supported: the overlay storage has no size limit per container")
     if host.runtime and not has_runtime(settings, host.runtime):
-        known = ", ".join(available_runtimes(settings))
-        raise InvalidArgument(f"unknown or invalid runtime name: {host.runtime}: this node has {known}")
+        runtimes = ", ".join(available_runtimes(settings))
+        raise InvalidArgument(f"unknown or invalid runtime name: {host.runtime}: this node has {runtimes}")
     if host.cgroup:
         raise Unsupported("HostConfig.Cgroup is not supported: leave it out")
 
 
 def check_restart_policy(policy: RestartPolicy, *, auto_remove: bool) -> None:
-    """Validate a restart policy. Raises InvalidArgument."""
     if policy.name not in _RESTART_POLICIES:
         raise InvalidArgument(
             f"invalid restart policy: unknown policy '{policy.name}'; use one of {', '.join(_RESTART_POLICIES[1:])}"
@@ -172,26 +171,26 @@ def requested_endpoints(
     networking: NetworkingConfig, config: ContainerConfig, host: HostConfig
 ) -> dict[str, EndpointSettings]:
     """Return the endpoint settings by network, as the user named it. The network of the network mode is always included."""
-    wanted = {name: settings or EndpointSettings() for name, settings in networking.endpoints_config.items()}
+    endpoints = {name: settings or EndpointSettings() for name, settings in networking.endpoints_config.items()}
     if host.network_mode == "host" or joined_container_ref(host.network_mode):
-        if any(name not in ("host", host.network_mode) for name in wanted):
+        if any(name not in ("host", host.network_mode) for name in endpoints):
             raise InvalidArgument(
                 "conflicting options: a container with the host's or another's network joins no other network"
             )
-        return {"host": wanted.get("host", EndpointSettings())} if host.network_mode == "host" else {}
-    for settings in wanted.values():
+        return {"host": endpoints.get("host", EndpointSettings())} if host.network_mode == "host" else {}
+    for settings in endpoints.values():
         check_endpoint(settings)
-    if "default" in wanted:
-        wanted["bridge"] = wanted.pop("default")
+    if "default" in endpoints:
+        endpoints["bridge"] = endpoints.pop("default")
     if (
-        (bridge := wanted.get("bridge"))
-        and (asked := bridge.ipam_config)
-        and (asked.ipv4_address or asked.ipv6_address)
+        (bridge := endpoints.get("bridge"))
+        and (ipam := bridge.ipam_config)
+        and (ipam.ipv4_address or ipam.ipv6_address)
     ):
         raise InvalidArgument(
             "invalid config for network bridge: user specified IP address is supported on user defined networks only"
         )
-    first = wanted.pop(host.network_mode, None) or EndpointSettings()
-    if config.mac_address and not first.mac_address:
-        first = msgspec.structs.replace(first, mac_address=config.mac_address)
-    return {host.network_mode: first, **wanted}
+    primary = endpoints.pop(host.network_mode, None) or EndpointSettings()
+    if config.mac_address and not primary.mac_address:
+        primary = msgspec.structs.replace(primary, mac_address=config.mac_address)
+    return {host.network_mode: primary, **endpoints}

@@ -19,19 +19,19 @@ ZERO_TIME = "0001-01-01T00:00:00Z"  # Go's zero time, meaning never
 
 def format_mounts(container: Container, volume_root: str) -> list[dict[str, Any]]:
     """Return the mount points that Docker shows, which are all except those from --tmpfs."""
-    shown = (point for point in container.record.mounts if point.type != "tmpfs" or point.from_mounts)
-    return [_format_mount(point, volume_root) for point in shown]
+    points = (point for point in container.record.mounts if point.type != "tmpfs" or point.from_mounts)
+    return [_format_mount(point, volume_root) for point in points]
 
 
 def _format_mount(point: MountPoint, volume_root: str) -> dict[str, Any]:
-    shape: dict[str, Any] = {"Type": point.type}
+    fields: dict[str, Any] = {"Type": point.type}
     source = point.source
     if point.type == "volume":
-        shape |= {"Name": point.name, "Driver": point.driver}
+        fields |= {"Name": point.name, "Driver": point.driver}
         source = f"{volume_root}/{point.name}/_data"
     if point.type == "image":
-        shape["Name"] = point.name
-    return shape | {
+        fields["Name"] = point.name
+    return fields | {
         "Source": source,
         "Destination": point.destination,
         "Mode": point.mode,
@@ -40,28 +40,28 @@ def _format_mount(point: MountPoint, volume_root: str) -> dict[str, Any]:
     }
 
 
-def network_endpoints(parts: ContainerDeps, container: Container) -> dict[str, EndpointSettings]:
+def network_endpoints(deps: ContainerDeps, container: Container) -> dict[str, EndpointSettings]:
     """Return the endpoints by network name: the actual ones if the container is running, otherwise the requested ones."""
-    sandbox = parts.networks.sandbox(container.id) if container.active else None
+    sandbox = deps.networks.sandbox(container.id) if container.active else None
     if sandbox is not None:
         return sandbox.endpoints
     if joined_container_ref(container.host.network_mode):
         return {}
-    return {name: _with_network_id(parts, name, settings) for name, settings in container.record.endpoints.items()}
+    return {name: _with_network_id(deps, name, settings) for name, settings in container.record.endpoints.items()}
 
 
-def port_bindings(parts: ContainerDeps, container: Container) -> dict[str, list[PortBinding] | None]:
+def port_bindings(deps: ContainerDeps, container: Container) -> dict[str, list[PortBinding] | None]:
     """Map each port ("80/tcp") of a running container to its bindings, or to None if it is exposed but not published."""
-    sandbox = parts.networks.sandbox(container.id) if container.active else None
+    sandbox = deps.networks.sandbox(container.id) if container.active else None
     if sandbox is None:
         return {}
     reachable = sandbox.endpoints.keys() - {"host", "none"}
     return {**dict.fromkeys(container.config.exposed_ports if reachable else ()), **sandbox.ports}
 
 
-def _with_network_id(parts: ContainerDeps, network: str, settings: EndpointSettings) -> EndpointSettings:
+def _with_network_id(deps: ContainerDeps, network: str, settings: EndpointSettings) -> EndpointSettings:
     try:
-        return msgspec.structs.replace(settings, network_id=parts.networks.lookup(network).id)
+        return msgspec.structs.replace(settings, network_id=deps.networks.lookup(network).id)
     except NotFound:
         return settings
 

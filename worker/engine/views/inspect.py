@@ -16,18 +16,18 @@ from worker.engine.views import formatting
 from worker.engine.views.formatting import rfc3339
 
 
-async def inspect_container(parts: ContainerDeps, container: Container, *, size: bool) -> dict[str, Any]:
+async def inspect_container(deps: ContainerDeps, container: Container, *, size: bool) -> dict[str, Any]:
     """Return the inspect document. `size` adds SizeRw and SizeRootFs in bytes, which requires walking the container's files."""
     record, host = container.record, container.host
     command = record.command
-    shape: dict[str, Any] = {
+    document: dict[str, Any] = {
         "Id": record.id,
         "Created": rfc3339(record.created),
         "Path": command[0] if command else "",
         "Args": command[1:],
         "State": _state_json(container.state),
         "Image": record.image_id,
-        **_file_paths(parts, container),
+        **_file_paths(deps, container),
         "Name": f"/{record.name}",
         "RestartCount": container.state.restart_count,
         "Driver": "overlay2",
@@ -38,35 +38,35 @@ async def inspect_container(parts: ContainerDeps, container: Container, *, size:
         "ExecIDs": None,
         "HostConfig": msgspec.to_builtins(host)
         | _restricted_paths(host)
-        | {"Links": links.format_links(container, parts.index)},
-        "GraphDriver": {"Name": "overlay2", "Data": parts.images.overlay_dirs(record.id)},
+        | {"Links": links.format_links(container, deps.index)},
+        "GraphDriver": {"Name": "overlay2", "Data": deps.images.overlay_dirs(record.id)},
         "Storage": {"RootFS": {"Snapshot": {"Name": "overlay2"}}},
-        "Mounts": formatting.format_mounts(container, _volume_root(parts)),
+        "Mounts": formatting.format_mounts(container, _volume_root(deps)),
         "Config": _config_json(container),
-        "NetworkSettings": _network_settings(parts, container),
+        "NetworkSettings": _network_settings(deps, container),
     }
     if size:
-        own, whole = await parts.images.usage(record.id)
-        shape |= {"SizeRw": own, "SizeRootFs": whole}
-    return shape
+        rw_size, total_size = await deps.images.usage(record.id)
+        document |= {"SizeRw": rw_size, "SizeRootFs": total_size}
+    return document
 
 
 def _restricted_paths(host: HostConfig) -> dict[str, list[str] | None]:
     """Return MaskedPaths and ReadonlyPaths. They are null for a privileged container that requested none."""
     security = parse_security(host)
-    masked, fixed = masked_paths(host, security), read_only_paths(host, security)
+    masked, read_only = masked_paths(host, security), read_only_paths(host, security)
     return {
         "MaskedPaths": masked if masked or not host.privileged else host.masked_paths,
-        "ReadonlyPaths": fixed if fixed or not host.privileged else host.readonly_paths,
+        "ReadonlyPaths": read_only if read_only or not host.privileged else host.readonly_paths,
     }
 
 
-def _volume_root(parts: ContainerDeps) -> str:
-    return str(parts.settings.root / "volumes")
+def _volume_root(deps: ContainerDeps) -> str:
+    return str(deps.settings.root / "volumes")
 
 
-def _file_paths(parts: ContainerDeps, container: Container) -> dict[str, str]:
-    sandbox = parts.networks.sandbox(container.id)
+def _file_paths(deps: ContainerDeps, container: Container) -> dict[str, str]:
+    sandbox = deps.networks.sandbox(container.id)
     return {
         "ResolvConfPath": str(sandbox.resolv_conf) if sandbox else "",
         "HostnamePath": str(sandbox.hostname) if sandbox else "",
@@ -84,7 +84,7 @@ def _config_json(container: Container) -> dict[str, Any]:
 
 
 def _state_json(state: ContainerState) -> dict[str, Any]:
-    shape: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "Status": state.status,
         "Running": state.status in ("running", "paused", "restarting"),
         "Paused": state.status == "paused",
@@ -97,7 +97,7 @@ def _state_json(state: ContainerState) -> dict[str, Any]:
         "StartedAt": rfc3339(state.started_at),
         "FinishedAt": rfc3339(state.finished_at),
     }
-    return shape | ({"Health": _health_json(health)} if (health := state.reported_health) is not None else {})
+    return fields | ({"Health": _health_json(health)} if (health := state.reported_health) is not None else {})
 
 
 def _health_json(health: Health) -> dict[str, Any]:
@@ -108,15 +108,15 @@ def _health_json(health: Health) -> dict[str, Any]:
     return {"Status": health.status, "FailingStreak": health.failing_streak, "Log": results}
 
 
-def _network_settings(parts: ContainerDeps, container: Container) -> dict[str, Any]:
-    sandbox = parts.networks.sandbox(container.id) if container.active else None
-    endpoints = formatting.network_endpoints(parts, container)
+def _network_settings(deps: ContainerDeps, container: Container) -> dict[str, Any]:
+    sandbox = deps.networks.sandbox(container.id) if container.active else None
+    endpoints = formatting.network_endpoints(deps, container)
     default = endpoints.get("bridge", EndpointSettings())
     return {
         "Bridge": "",
         "SandboxID": container.id if sandbox else "",
         "SandboxKey": str(sandbox.path) if sandbox else "",
-        "Ports": formatting.port_bindings(parts, container),
+        "Ports": formatting.port_bindings(deps, container),
         "HairpinMode": False,
         "LinkLocalIPv6Address": "",
         "LinkLocalIPv6PrefixLen": 0,

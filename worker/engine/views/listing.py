@@ -28,25 +28,25 @@ _HEALTH_STATES = ("none", "starting", "healthy", "unhealthy")
 
 
 async def list_summaries(
-    parts: ContainerDeps, containers: Sequence[Container], filters: Filters, *, all: bool, limit: int, size: bool
+    deps: ContainerDeps, containers: Sequence[Container], filters: Filters, *, all: bool, limit: int, size: bool
 ) -> list[dict[str, Any]]:
     """Return the summaries of the matching `containers`, which must be sorted newest first. A `limit` of 0 means unlimited.
 
     Raises InvalidArgument, or NotFound if `before` or `since` names an unknown container.
     """
-    check = _ContainerFilter(parts, filters)
-    shown_all = all or limit > 0 or "status" in filters or "exited" in filters or "health" in filters
-    chosen = [c for c in containers if (shown_all or c.running or c.restarting) and check.matches(c)]
-    shapes_of = _SummaryBuilder(parts)
-    found = [shapes_of.summarize(container) for container in (chosen[:limit] if limit > 0 else chosen)]
+    matcher = _ContainerFilter(deps, filters)
+    show_all = all or limit > 0 or "status" in filters or "exited" in filters or "health" in filters
+    matches = [c for c in containers if (show_all or c.running or c.restarting) and matcher.matches(c)]
+    builder = _SummaryBuilder(deps)
+    summaries = [builder.summarize(container) for container in (matches[:limit] if limit > 0 else matches)]
     if size:
-        await asyncio.gather(*(_add_sizes(parts, shape) for shape in found))
-    return found
+        await asyncio.gather(*(_add_sizes(deps, summary) for summary in summaries))
+    return summaries
 
 
-async def _add_sizes(parts: ContainerDeps, shape: dict[str, Any]) -> None:
+async def _add_sizes(deps: ContainerDeps, summary: dict[str, Any]) -> None:
     with suppress(NotFound):
-        shape["SizeRw"], shape["SizeRootFs"] = await parts.images.usage(shape["Id"])
+        summary["SizeRw"], summary["SizeRootFs"] = await deps.images.usage(summary["Id"])
 
 
 class _ContainerFilter:
@@ -113,26 +113,26 @@ class _ContainerFilter:
         return image is not None and any(image.is_derived_from(ancestor) for ancestor in self._ancestors)
 
     def _matches_network(self, container: Container) -> bool:
-        wanted = self._filters.values("network")
-        if not wanted:
+        refs = self._filters.values("network")
+        if not refs:
             return True
         endpoints = formatting.network_endpoints(self._deps, container)
         return any(
             text == name or (text and settings.network_id.startswith(text))
-            for text in wanted
+            for text in refs
             for name, settings in endpoints.items()
         )
 
     def _matches_volume(self, container: Container) -> bool:
-        wanted = self._filters.values("volume")
+        refs = self._filters.values("volume")
         names = {text for point in container.record.mounts for text in (point.name, point.source, point.destination)}
-        return not wanted or any(text in names for text in wanted)
+        return not refs or any(text in names for text in refs)
 
 
-def _check_filter_values(name: str, filters: Filters, known: Sequence[str]) -> None:
+def _check_filter_values(name: str, filters: Filters, allowed: Sequence[str]) -> None:
     for text in filters.values(name):
-        if text not in known:
-            raise InvalidArgument(f"invalid filter '{name}={text}': use one of {', '.join(known)}")
+        if text not in allowed:
+            raise InvalidArgument(f"invalid filter '{name}={text}': use one of {', '.join(allowed)}")
 
 
 def _parse_int_filter(name: str, text: str) -> int:
@@ -154,9 +154,9 @@ def _port_range(text: str) -> Iterator[tuple[int, str]]:
     return ((number, kind) for number in range(low, (ports.parse_port(last)[0] if last else low) + 1))
 
 
-def _find_image(parts: ContainerDeps, text: str) -> Image | None:
+def _find_image(deps: ContainerDeps, text: str) -> Image | None:
     try:
-        return parts.images.resolve(text) if text else None
+        return deps.images.resolve(text) if text else None
     except NotFound:
         return None
 
@@ -187,7 +187,7 @@ class _SummaryBuilder:
         return name if self._image_ids[name] == container.record.image_id else container.record.image_id
 
 
-def _cacheable_fields(parts: ContainerDeps, container: Container) -> dict[str, Any]:
+def _cacheable_fields(deps: ContainerDeps, container: Container) -> dict[str, Any]:
     """Return the fields that change only with the state or record. The larger ones are pre-encoded."""
     record, health = container.record, container.state.reported_health
     return {
@@ -202,9 +202,9 @@ def _cacheable_fields(parts: ContainerDeps, container: Container) -> dict[str, A
             "Status": health.status if health else "none",
             "FailingStreak": health.failing_streak if health else 0,
         },
-        "Mounts": _pre_encode(formatting.format_mounts(container, str(parts.settings.root / "volumes"))),
-        "Ports": _pre_encode(_port_entries(formatting.port_bindings(parts, container))),
-        "NetworkSettings": _pre_encode({"Networks": formatting.network_endpoints(parts, container)}),
+        "Mounts": _pre_encode(formatting.format_mounts(container, str(deps.settings.root / "volumes"))),
+        "Ports": _pre_encode(_port_entries(formatting.port_bindings(deps, container))),
+        "NetworkSettings": _pre_encode({"Networks": formatting.network_endpoints(deps, container)}),
     }
 
 
@@ -212,12 +212,12 @@ def _pre_encode(value: object) -> msgspec.Raw:
     return msgspec.Raw(msgspec.json.encode(value))
 
 
-def _port_entries(shown: Mapping[str, Sequence[PortBinding] | None]) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = []
-    for text, bindings in shown.items():
-        number, kind = ports.parse_port(text)
-        found += [
-            {"IP": b.host_ip, "PrivatePort": number, "PublicPort": int(b.host_port), "Type": kind}
+def _port_entries(port_map: Mapping[str, Sequence[PortBinding] | None]) -> list[dict[str, Any]]:
+    entries: list[dict[str, Any]] = []
+    for text, bindings in port_map.items():
+        number, protocol = ports.parse_port(text)
+        entries += [
+            {"IP": b.host_ip, "PrivatePort": number, "PublicPort": int(b.host_port), "Type": protocol}
             for b in bindings or ()
-        ] or [{"PrivatePort": number, "Type": kind}]
-    return found
+        ] or [{"PrivatePort": number, "Type": protocol}]
+    return entries

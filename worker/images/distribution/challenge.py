@@ -19,7 +19,7 @@ class AuthChallenge(NamedTuple):
 
 def parse_challenges(headers: Sequence[str]) -> list[AuthChallenge]:
     """Return all challenges in order. Parsing of a header stops at the first malformed part."""
-    found = []
+    challenges = []
     for text in headers:
         position = 0
         while scheme := _SCHEME.match(text, position):
@@ -29,8 +29,8 @@ def parse_challenges(headers: Sequence[str]) -> list[AuthChallenge]:
                 position = field.end()
                 value = field[3] if field[2] is None else re.sub(r"\\(.)", r"\1", field[2])
                 fields[field[1].lower()] = value
-            found.append(AuthChallenge(scheme[1].lower(), fields))
-    return found
+            challenges.append(AuthChallenge(scheme[1].lower(), fields))
+    return challenges
 
 
 def choose_challenge(challenges: Sequence[AuthChallenge]) -> AuthChallenge | None:

@@ -37,8 +37,8 @@ def task_confinement(*, confined: bool) -> Iterator[None]:
 
 def external_socket_factory(address: tuple[Any, ...]) -> socket.socket:
     """Create a socket for aiohttp, checking the address after DNS resolution. Raises LocalAddressError."""
-    family, kind, protocol, _, place = address
-    if is_local_address(str(place[0])):
+    family, kind, protocol, _, sockaddr = address
+    if is_local_address(str(sockaddr[0])):
         raise LocalAddressError(
             errno.EACCES, "is this node itself, whose registries only admins name, by its setting insecure-registries"
         )

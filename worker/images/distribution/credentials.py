@@ -38,44 +38,44 @@ def credentials_from_headers(headers: Mapping[str, str], domain: str) -> Credent
     if text := headers.get(AUTH_HEADER):
         return _expand_auth(parse_header(text, Credentials))
     if text := headers.get(CONFIG_HEADER):
-        accounts = parse_header(text, dict[str, Credentials])
+        entries = parse_header(text, dict[str, Credentials])
         return next(
-            (_expand_auth(found) for name, found in accounts.items() if registry_host(name) == registry_host(domain)),
+            (_expand_auth(entry) for name, entry in entries.items() if registry_host(name) == registry_host(domain)),
             ANONYMOUS,
         )
     return ANONYMOUS
 
 
-async def try_credentials(accounts: Iterable[Credentials], attempt: Callable[[Credentials], Awaitable[T]]) -> T:
+async def try_credentials(candidates: Iterable[Credentials], attempt: Callable[[Credentials], Awaitable[T]]) -> T:
     """Call `attempt` with each set of credentials until the registry accepts one, then fall back to anonymous access.
 
     The fallback keeps expired credentials from blocking a public image. If it is denied too, raise the error for the last
     credentials.
     """
-    refused: PullDenied | None = None
-    for account in dict.fromkeys(account for account in accounts if account != ANONYMOUS):
+    denied: PullDenied | None = None
+    for credentials in dict.fromkeys(credentials for credentials in candidates if credentials != ANONYMOUS):
         try:
-            return await attempt(account)
+            return await attempt(credentials)
         except PullDenied as error:
-            refused = error
+            denied = error
     try:
         return await attempt(ANONYMOUS)
     except PullDenied as error:
-        raise refused or error from None
+        raise denied or error from None
 
 
-def encode_auth_header(account: Credentials) -> str:
+def encode_auth_header(credentials: Credentials) -> str:
     """Encode credentials as an X-Registry-Auth value."""
-    known = {name.replace("_", ""): value for name, value in msgspec.structs.asdict(account).items() if value}
-    return encode_header(known)
+    fields = {name.replace("_", ""): value for name, value in msgspec.structs.asdict(credentials).items() if value}
+    return encode_header(fields)
 
 
-def _expand_auth(given: Credentials) -> Credentials:
+def _expand_auth(credentials: Credentials) -> Credentials:
     """Fill in the username and password from `auth` if only that field is set."""
-    if given.username or not given.auth:
-        return given
+    if credentials.username or not credentials.auth:
+        return credentials
     try:
-        name, _, password = base64.b64decode(given.auth).decode().partition(":")
+        name, _, password = base64.b64decode(credentials.auth).decode().partition(":")
     except ValueError:
-        return given
-    return msgspec.structs.replace(given, username=name, password=password.rstrip("\0"))
+        return credentials
+    return msgspec.structs.replace(credentials, username=name, password=password.rstrip("\0"))

@@ -80,12 +80,14 @@ class Distribution:
             )
         if reference.tag and str(reference) not in map(str, tags):
             raise NotFound(f"tag does not exist: {reference.familiar}", ("image", reference.familiar))
-        chosen = [reference] if reference.tag else tags
-        if other := [tag for tag in chosen if platform and not matches_platform(self._images.find(str(tag)), platform)]:
+        selected = [reference] if reference.tag else tags
+        if mismatched := [
+            tag for tag in selected if platform and not matches_platform(self._images.find(str(tag)), platform)
+        ]:
             raise NotFound(
-                f"image with reference {other[0].familiar} was found but does not provide the specified platform ({platform})"
+                f"image with reference {mismatched[0].familiar} was found but does not provide the specified platform ({platform})"
             )
-        return stream_progress(lambda progress: self._pusher.push(chosen, credentials, progress))
+        return stream_progress(lambda progress: self._pusher.push(selected, credentials, progress))
 
     async def describe(self, reference: Reference, credentials: Credentials) -> dict[str, Any]:
         """Return the descriptor and platforms of a reference at its registry, for GET /distribution/{name}/json.
@@ -99,17 +101,17 @@ class Distribution:
             self._cluster_registry is not None and self._cluster_registry.serves_domain(domain)
         ) or not self._exists_locally(reference):
             return await self._describe(reference, credentials)
-        until, pause = self._unresponsive.get(domain) or (0.0, Backoff(*_UNRESPONSIVE_BACKOFF))
+        until, backoff = self._unresponsive.get(domain) or (0.0, Backoff(*_UNRESPONSIVE_BACKOFF))
         if time.monotonic() < until:
             raise Unavailable(f"registry {domain} did not answer a moment ago: try again later")
         try:
             async with asyncio.timeout(_DESCRIBE_TIMEOUT):
-                found = await self._describe(reference, credentials)
+                result = await self._describe(reference, credentials)
         except (TimeoutError, Unavailable) as error:
-            self._unresponsive[domain] = time.monotonic() + pause.next_delay(), pause
+            self._unresponsive[domain] = time.monotonic() + backoff.next_delay(), backoff
             raise Unavailable(str(error) or f"registry {domain} does not answer in time") from None
         self._unresponsive.pop(domain, None)
-        return found
+        return result
 
     def _exists_locally(self, reference: Reference) -> bool:
         try:
@@ -120,17 +122,19 @@ class Distribution:
     async def _describe(self, reference: Reference, credentials: Credentials) -> dict[str, Any]:
         try:
             async with open_repository(self._transport, reference, credentials) as repository:
-                found = await repository.fetch_manifest(reference.digest or reference.tag)
-                if found.media_type in INDEX_TYPES:
-                    offered = [entry.platform for entry in parse_image_index(found).manifests]
-                    shown = [_platform_fields(p.os, p.architecture, p.variant) for p in offered]
+                manifest = await repository.fetch_manifest(reference.digest or reference.tag)
+                if manifest.media_type in INDEX_TYPES:
+                    offered = [entry.platform for entry in parse_image_index(manifest).manifests]
+                    platforms = [_platform_fields(p.os, p.architecture, p.variant) for p in offered]
                 else:
-                    config = parse_config(await repository.fetch_small_blob(parse_image_manifest(found).config.digest))
-                    shown = [_platform_fields(config.os, config.architecture, config.variant)]
-        except RegistryError as refusal:
-            raise pull_error(refusal, reference) from None
-        descriptor = {"mediaType": found.media_type, "digest": found.digest, "size": len(found.data)}
-        return {"Descriptor": descriptor, "Platforms": shown}
+                    config = parse_config(
+                        await repository.fetch_small_blob(parse_image_manifest(manifest).config.digest)
+                    )
+                    platforms = [_platform_fields(config.os, config.architecture, config.variant)]
+        except RegistryError as error:
+            raise pull_error(error, reference) from None
+        descriptor = {"mediaType": manifest.media_type, "digest": manifest.digest, "size": len(manifest.data)}
+        return {"Descriptor": descriptor, "Platforms": platforms}
 
     async def search(self, term: str, credentials: Credentials, filters: Filters, limit: int) -> list[dict[str, Any]]:
         return await search_registry(self._transport, term, credentials, filters, limit)

@@ -36,13 +36,13 @@ def registry_host(address: str) -> str:
 
 def registry_endpoints(domain: str, settings: Settings, *, push: bool = False) -> list[RegistryEndpoint]:
     """Return the endpoints in the order to try them. Mirrors are skipped for pushes."""
-    first = () if push else _mirror_endpoints(domain, settings)
-    return [*first, *_direct_endpoints(registry_host(domain), settings.insecure_registries)]
+    mirrors = () if push else _mirror_endpoints(domain, settings)
+    return [*mirrors, *_direct_endpoints(registry_host(domain), settings.insecure_registries)]
 
 
 def _mirror_endpoints(domain: str, settings: Settings) -> Iterator[RegistryEndpoint]:
-    for of, url in parse_mirrors(settings.registry_mirrors):
-        if registry_host(of) == registry_host(domain):
+    for upstream, url in parse_mirrors(settings.registry_mirrors):
+        if registry_host(upstream) == registry_host(domain):
             secure = not is_insecure(RegistryEndpoint(url, True).host, settings.insecure_registries)
             yield RegistryEndpoint(url, secure, True)
 
@@ -58,7 +58,7 @@ def _direct_endpoints(host: str, insecure: Sequence[str]) -> Iterator[RegistryEn
 def is_insecure(host: str, insecure: Sequence[str]) -> bool:
     """Return whether the host is a loopback address or is listed in insecure-registries."""
     name = _strip_port(host)
-    return name == "localhost" or is_listed_insecure(host, insecure) or bool((at := _parse_ip(name)) and at.is_loopback)
+    return name == "localhost" or is_listed_insecure(host, insecure) or bool((ip := _parse_ip(name)) and ip.is_loopback)
 
 
 def is_listed_insecure(host: str, insecure: Sequence[str]) -> bool:
@@ -92,37 +92,37 @@ def _insecure_networks(insecure: Sequence[str]) -> Iterator[ipaddress.IPv4Networ
                 raise InvalidArgument(f"the setting insecure-registries has {text!r}, which is no network") from None
 
 
-def ssl_context_for(endpoint: RegistryEndpoint, folder: Path) -> ssl.SSLContext | Literal[False]:
+def ssl_context_for(endpoint: RegistryEndpoint, certs_root: Path) -> ssl.SSLContext | Literal[False]:
     """Return aiohttp's `ssl` argument for an endpoint.
 
-    `folder`/HOST:PORT may contain CA certificates (*.crt) and client certificates (NAME.cert with NAME.key).
+    `certs_root`/HOST:PORT may contain CA certificates (*.crt) and client certificates (NAME.cert with NAME.key).
     """
-    own = _certificate_dir(endpoint, folder)
-    if not own.is_dir():
+    directory = _certificate_dir(endpoint, certs_root)
+    if not directory.is_dir():
         return tls_trust.system_client_context() if endpoint.verify else False
     context = tls_trust.create_client_context()
     try:
-        for file in sorted(own.glob("*.crt")):
+        for file in sorted(directory.glob("*.crt")):
             context.load_verify_locations(file)
-        for file in sorted(own.glob("*.cert")):
+        for file in sorted(directory.glob("*.cert")):
             key = file.with_suffix(".key")
             if not key.exists():
                 raise InvalidArgument(f"the certificate {file} lacks its key, {key.name}; those of CAs end in .crt")
             context.load_cert_chain(file, key)
     except (ssl.SSLError, OSError) as error:
-        raise InvalidArgument(f"the certificates in {own} cannot be used: {error}") from None
+        raise InvalidArgument(f"the certificates in {directory} cannot be used: {error}") from None
     if not endpoint.verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
 
 
-def _certificate_dir(endpoint: RegistryEndpoint, folder: Path) -> Path:
+def _certificate_dir(endpoint: RegistryEndpoint, certs_root: Path) -> Path:
     """Return the endpoint's certificate directory. For port 443, its name may omit the port."""
     bare = endpoint.host.removesuffix(":443")
-    found = (folder / name for name in (endpoint.host, bare, f"{bare}:443"))
-    return next(filter(Path.is_dir, found), folder / endpoint.host)
+    candidates = (certs_root / name for name in (endpoint.host, bare, f"{bare}:443"))
+    return next(filter(Path.is_dir, candidates), certs_root / endpoint.host)
 
 
-def has_client_certificate(endpoint: RegistryEndpoint, folder: Path) -> bool:
+def has_client_certificate(endpoint: RegistryEndpoint, certs_root: Path) -> bool:
     """Return whether a client certificate is configured for the registry."""
-    return any(_certificate_dir(endpoint, folder).glob("*.cert"))
+    return any(_certificate_dir(endpoint, certs_root).glob("*.cert"))

@@ -37,7 +37,7 @@ class LayerPuller:
 
     async def pull(
         self,
-        hold: PinSet,
+        pins: PinSet,
         origin: PullSource,
         descriptor: Descriptor,
         *,
@@ -46,9 +46,9 @@ class LayerPuller:
         diff_id: str,
         progress: ProgressReporter,
     ) -> Layer:
-        """Return the layer, pinned with its blob in `hold`. Raises ShoalError."""
+        """Return the layer, pinned with its blob in `pins`. Raises ShoalError."""
         name = short_digest(descriptor.digest)
-        hold.add(chain, descriptor.digest)
+        pins.add(chain, descriptor.digest)
         if chain in self._components.layers:
             progress.report_layer_status("Already exists", name)
             return self._components.layers.get(chain)
@@ -59,42 +59,44 @@ class LayerPuller:
             if chain not in self._components.layers:
                 await self._create_layer(
                     _LayerJob(
-                        self._components, hold, origin, descriptor, parent, diff_id, progress, self._download_slots
+                        self._components, pins, origin, descriptor, parent, diff_id, progress, self._download_slots
                     )
                 )
                 self._sharing.locator.schedule_report()
             progress.report_layer_status("Pull complete", name)
             return self._components.layers.get(chain)
 
-    async def _create_layer(self, one: _LayerJob) -> None:
+    async def _create_layer(self, layer: _LayerJob) -> None:
         """Create the layer. A corrupt blob is downloaded again from scratch if it was resumed or came from other nodes."""
-        if one.digest in self._components.blobs:
-            await one.extract_stored()
+        if layer.digest in self._components.blobs:
+            await layer.extract_stored()
             return
-        supply = one.origin.blob_source(one.digest)
-        with self._active_downloads.register(one.digest, one.descriptor.size, public=one.origin.is_public) as part:
+        source = layer.origin.blob_source(layer.digest)
+        with self._active_downloads.register(
+            layer.digest, layer.descriptor.size, public=layer.origin.is_public
+        ) as blob:
             try:
-                while not await self._attempt_download(one, part, supply):
-                    one.progress.report_layer_status("Retrying", short_digest(one.digest))
-                    part.restart()
+                while not await self._attempt_download(layer, blob, source):
+                    layer.progress.report_layer_status("Retrying", short_digest(layer.digest))
+                    blob.restart()
             except BaseException:
-                self._sharing.locator.report_abandoned(one.digest)
+                self._sharing.locator.report_abandoned(layer.digest)
                 raise
 
-    async def _attempt_download(self, one: _LayerJob, part: PartialBlob, supply: ClusterBlobSource) -> bool:
+    async def _attempt_download(self, layer: _LayerJob, blob: PartialBlob, source: ClusterBlobSource) -> bool:
         """Download and extract once. Return False if the download must restart from the beginning."""
         try:
-            await one.fetch_and_extract(part, supply)
+            await layer.fetch_and_extract(blob, source)
         except NoSpace:
             raise
         except ShoalError as error:
-            if part.bytes_done < part.size:
+            if blob.bytes_done < blob.size:
                 raise
-            wrong = isinstance(error, DigestMismatch) or not await part.matches_digest()
-            if part.resumed or (wrong and supply.record_mismatch()):
+            corrupt = isinstance(error, DigestMismatch) or not await blob.matches_digest()
+            if blob.resumed or (corrupt and source.record_mismatch()):
                 return False
-            if wrong:
-                part.path.unlink(missing_ok=True)
+            if corrupt:
+                blob.path.unlink(missing_ok=True)
             raise
         return True
 
@@ -135,25 +137,25 @@ class _LayerJob:
             self._pins, self._parent, file, report_size(), digest=self.digest, diff_id=self._diff_id
         )
 
-    async def fetch_and_extract(self, part: PartialBlob, supply: ClusterBlobSource) -> None:
+    async def fetch_and_extract(self, blob: PartialBlob, source: ClusterBlobSource) -> None:
         """Download and extract concurrently, raising the first error from either."""
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._fetch(part, supply))
-                growth = part.size_updates()
+                group.create_task(self._fetch(blob, source))
+                sizes = blob.size_updates()
                 await self._components.layers.extract_download(
-                    self._pins, self._parent, part.path, growth, digest=self.digest, diff_id=self._diff_id
+                    self._pins, self._parent, blob.path, sizes, digest=self.digest, diff_id=self._diff_id
                 )
         except BaseExceptionGroup as errors:
             raise _first_error(errors) from None
 
-    async def _fetch(self, part: PartialBlob, supply: ClusterBlobSource) -> None:
-        name, total = short_digest(self.digest), part.size
+    async def _fetch(self, blob: PartialBlob, source: ClusterBlobSource) -> None:
+        name, total = short_digest(self.digest), blob.size
         try:
             async with self._download_slots:
-                await part.fetch(supply, lambda done: self.progress.report_bytes("Downloading", name, done, total))
-        except RegistryError as refusal:
-            raise translate_registry_error(refusal) from None
+                await blob.fetch(source, lambda done: self.progress.report_bytes("Downloading", name, done, total))
+        except RegistryError as error:
+            raise translate_registry_error(error) from None
         self.progress.report_layer_status("Download complete", name)
         self.progress.report_bytes("Extracting", name, total, total)
 

@@ -35,34 +35,34 @@ async def verify_login(credentials: Credentials, settings: Settings) -> str:
                 return await _log_in(EndpointClient(transport, endpoint), credentials)
             except NETWORK_ERRORS as error:
                 failure = error
-            except RegistryError as refusal:
+            except RegistryError as rejection:
                 raise Unavailable(
-                    f"the registry's token server answered {refusal.status} to a log-in: try again later"
+                    f"the registry's token server answered {rejection.status} to a log-in: try again later"
                 ) from None
     raise unreachable_registry_error(registry, failure, settings)
 
 
-async def _log_in(wire: EndpointClient, credentials: Credentials) -> str:
-    base, authorizer = f"{wire.endpoint.url}/v2/", RegistryAuthorizer(wire, credentials, offline=True)
-    async with await wire.send_request("GET", base) as answer:
-        if answer.status == 200:
+async def _log_in(client: EndpointClient, credentials: Credentials) -> str:
+    base, authorizer = f"{client.endpoint.url}/v2/", RegistryAuthorizer(client, credentials, offline=True)
+    async with await client.send_request("GET", base) as response:
+        if response.status == 200:
             return ""
-        challenges = answer.headers.getall("WWW-Authenticate", [])
+        challenges = response.headers.getall("WWW-Authenticate", [])
     if not challenges:
-        raise Unsupported(f"{base} answered {answer.status}, but does not say how to log in")
+        raise Unsupported(f"{base} answered {response.status}, but does not say how to log in")
     try:
         await authorizer.handle_challenge(challenges, "", "")
     except Forbidden:
-        raise _login_denied_error(wire, 401) from None
+        raise _login_denied_error(client, 401) from None
     headers = {"Authorization": header} if (header := authorizer.header("")) else {}
-    async with await wire.send_request("GET", base, headers=headers) as answer:
-        if answer.status in _DENIED_STATUSES:
-            raise _login_denied_error(wire, answer.status)
-        if answer.status >= 400:
-            raise Unavailable(f"the registry answered {answer.status} to a log-in at {base}: try again later")
+    async with await client.send_request("GET", base, headers=headers) as response:
+        if response.status in _DENIED_STATUSES:
+            raise _login_denied_error(client, response.status)
+        if response.status >= 400:
+            raise Unavailable(f"the registry answered {response.status} to a log-in at {base}: try again later")
     return authorizer.identity_token
 
 
-def _login_denied_error(wire: EndpointClient, status: int) -> Unauthorized:
-    host = wire.endpoint.host.rpartition(":")[0] or wire.endpoint.host
+def _login_denied_error(client: EndpointClient, status: int) -> Unauthorized:
+    host = client.endpoint.host.rpartition(":")[0] or client.endpoint.host
     return Unauthorized(f"the registry refused the user name or password ({status} from {host})")

@@ -94,13 +94,13 @@ class PullSource:
         return self._cluster_registry is not None and await self._cluster_registry.has_blob(digest)
 
     def blob_source(self, digest: str) -> ClusterBlobSource:
-        want = BlobRequest(digest, proved=self.authorized, public=self.is_public)
-        return self._sharing.blob_source(want, self._upstream())
+        request = BlobRequest(digest, proved=self.authorized, public=self.is_public)
+        return self._sharing.blob_source(request, self._upstream())
 
-    async def fetch_blob(self, hold: PinSet, descriptor: Descriptor) -> bytes:
+    async def fetch_blob(self, pins: PinSet, descriptor: Descriptor) -> bytes:
         """Fetch a small blob into the store and return its content."""
-        want = BlobRequest(descriptor.digest, proved=self.authorized, public=self.is_public)
-        path = await self._sharing.ensure_blob(hold, want, descriptor.size, self._upstream())
+        request = BlobRequest(descriptor.digest, proved=self.authorized, public=self.is_public)
+        path = await self._sharing.ensure_blob(pins, request, descriptor.size, self._upstream())
         return await asyncio.to_thread(path.read_bytes)
 
     def _upstream(self) -> Upstream:
@@ -110,24 +110,24 @@ class PullSource:
             else self._serving_registry.upstream(self.reference.path)
         )
 
-    async def fetch_manifest(self, hold: PinSet, name: str) -> FetchedManifest:
+    async def fetch_manifest(self, pins: PinSet, name: str) -> FetchedManifest:
         """Fetch a manifest into the store by tag or digest. Only the registry may resolve a tag."""
         if ":" not in name and self._sharing.connected:
             repository = await self.repository()
             name = await repository.resolve_digest(name) or name
             self.authorized = True
-        if ":" in name and (data := await self._manifest_from_cluster(hold, name)):
+        if ":" in name and (data := await self._manifest_from_cluster(pins, name)):
             return FetchedManifest(data, _media_type(data), name)
-        found = await (await self.repository()).fetch_manifest(name)
+        manifest = await (await self.repository()).fetch_manifest(name)
         self.authorized = True
-        await self._components.blobs.put(hold, found.data)
-        return found
+        await self._components.blobs.put(pins, manifest.data)
+        return manifest
 
-    async def _manifest_from_cluster(self, hold: PinSet, digest: str) -> bytes:
+    async def _manifest_from_cluster(self, pins: PinSet, digest: str) -> bytes:
         """Return the manifest from this node or a peer, or b"" if none has it."""
         with suppress(NotFound, Unavailable):
-            want = BlobRequest(digest, proved=self.authorized, public=self.is_public, joins=False)
-            path = await self._sharing.ensure_blob(hold, want)
+            request = BlobRequest(digest, proved=self.authorized, public=self.is_public, joins=False)
+            path = await self._sharing.ensure_blob(pins, request)
             self._private = self._private or not self._components.blobs.is_public(digest)
             return await asyncio.to_thread(path.read_bytes)
         return b""
@@ -145,8 +145,8 @@ class _RegistryUpstream:
         repository = await self._origin.repository()
         self._attempts = self._attempts or RetryState(repository.endpoint.host, reached=True)
         headers = {"Range": f"bytes={offset}-"} if offset else {}
-        async with await repository.send("GET", f"{repository.base_url}/blobs/{digest}", headers=headers) as answer:
-            yield BlobStream(_response_offset(answer, offset), BatchedBodyReader(answer))
+        async with await repository.send("GET", f"{repository.base_url}/blobs/{digest}", headers=headers) as response:
+            yield BlobStream(_response_offset(response, offset), BatchedBodyReader(response))
 
     async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
         if self._attempts is None:
@@ -156,11 +156,11 @@ class _RegistryUpstream:
         await self._attempts.wait_or_raise(error)
 
 
-def _response_offset(answer: aiohttp.ClientResponse, offset: int) -> int:
+def _response_offset(response: aiohttp.ClientResponse, offset: int) -> int:
     """Return the blob offset at which the response body starts."""
-    if answer.status != 206:
+    if response.status != 206:
         return 0
-    text = answer.headers.get("Content-Range", "").removeprefix("bytes ").partition("-")[0]
+    text = response.headers.get("Content-Range", "").removeprefix("bytes ").partition("-")[0]
     return int(text) if text.isdecimal() else offset
 
 

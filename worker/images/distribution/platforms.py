@@ -66,28 +66,28 @@ def host_platform() -> Platform:
     return Platform(os="linux", architecture=_host_architecture())
 
 
-def best_platform_index(wanted: Platform, offered: Sequence[Platform]) -> int:
+def best_platform_index(target: Platform, offered: Sequence[Platform]) -> int:
     """Return the index of the best match in `offered`. Raises NotFound with Docker's message."""
-    ranks = [rank_platform(wanted, offer) for offer in offered]
-    best = min((found for found in ranks if found is not None), default=None)
+    ranks = [rank_platform(target, offer) for offer in offered]
+    best = min((rank for rank in ranks if rank is not None), default=None)
     if best is None:
-        there = ", ".join(sorted({str(offer) for offer in offered if offer.architecture not in ("", "unknown")}))
+        available = ", ".join(sorted({str(offer) for offer in offered if offer.architecture not in ("", "unknown")}))
         raise NotFound(
-            f"no matching manifest for {wanted} in the manifest list entries: no match for platform in manifest: "
-            f"not found; it has {there or 'none'}"
+            f"no matching manifest for {target} in the manifest list entries: no match for platform in manifest: "
+            f"not found; it has {available or 'none'}"
         )
     return ranks.index(best)
 
 
-def rank_platform(wanted: Platform, offer: Platform) -> int | None:
+def rank_platform(target: Platform, offer: Platform) -> int | None:
     """Return a rank (0 is best), or None if incompatible. An image that declares no platform ranks last."""
     if not (offer.os or offer.architecture):
         return _LOWEST_RANK
-    if (offer.os or "linux") != wanted.os:
+    if (offer.os or "linux") != target.os:
         return None
-    runs = _compatible_variants(wanted.architecture, _normalize_variant(wanted))
-    found = (offer.architecture, _normalize_variant(offer))
-    return runs.index(found) if found in runs else None
+    compatible = _compatible_variants(target.architecture, _normalize_variant(target))
+    key = (offer.architecture, _normalize_variant(offer))
+    return compatible.index(key) if key in compatible else None
 
 
 def _normalize_variant(platform: Platform) -> str:
@@ -100,29 +100,29 @@ def _normalize_variant(platform: Platform) -> str:
 def _compatible_variants(architecture: str, variant: str) -> list[tuple[str, str]]:
     """Return the (architecture, variant) pairs that a CPU can run, best first: its own and older ones."""
     major, _, minor = variant.removeprefix("v").partition(".")
-    same = [(architecture, variant)]
+    exact = [(architecture, variant)]
     if not (major.isdecimal() and f"0{minor}".isdecimal()) or len(variant) > _MAX_VARIANT_LENGTH:
-        return same
+        return exact
     older = range(int(major) - 1, 0, -1)
     if architecture == "amd64":
-        return [*same, *(("amd64", f"v{one}") for one in older), ("386", "")]
+        return [*exact, *(("amd64", f"v{level}") for level in older), ("386", "")]
     if architecture == "arm":
-        return [*same, *(("arm", f"v{one}") for one in older if one >= _MIN_ARM_VERSION)]
+        return [*exact, *(("arm", f"v{level}") for level in older if level >= _MIN_ARM_VERSION)]
     if architecture == "arm64":
-        minors = [f"v{major}.{one}" for one in range(int(minor), -1, -1)]
+        minors = [f"v{major}.{level}" for level in range(int(minor), -1, -1)]
         if major == "9":  # v9.x includes v8.(x+5)
-            minors += [f"v8.{one}" for one in range(int(minor) + 5, -1, -1)]
-        return [*(("arm64", one) for one in minors), *_compatible_variants("arm", "v8")]
-    return same
+            minors += [f"v8.{level}" for level in range(int(minor) + 5, -1, -1)]
+        return [*(("arm64", level) for level in minors), *_compatible_variants("arm", "v8")]
+    return exact
 
 
 def platform_of(image: ImageConfig) -> Platform:
     return Platform(os=image.os or "linux", architecture=image.architecture, variant=image.variant)
 
 
-def matches_any_platform(image: ImageConfig, wanted: Iterable[Platform]) -> bool:
+def matches_any_platform(image: ImageConfig, targets: Iterable[Platform]) -> bool:
     """Return whether the image runs on any of these platforms."""
-    return not image.architecture or any(rank_platform(one, platform_of(image)) is not None for one in wanted)
+    return not image.architecture or any(rank_platform(target, platform_of(image)) is not None for target in targets)
 
 
 def _host_architecture() -> str:

@@ -21,8 +21,8 @@ class ProgressReporter:
         self._last_update_time: dict[str, float] = {}
         self._closed = False
 
-    def report_status(self, status: str, id: str = "", **more: Any) -> None:
-        message: ProgressMessage = {"status": status, **({"id": id} if id else {}), **more}
+    def report_status(self, status: str, id: str = "", **extra: Any) -> None:
+        message: ProgressMessage = {"status": status, **({"id": id} if id else {}), **extra}
         self._put(object(), message)
 
     def report_layer_status(self, status: str, id: str) -> None:

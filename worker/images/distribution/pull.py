@@ -70,9 +70,9 @@ class Puller:
         """Pull one image, or every tag of a repository. Raises NotFound, Forbidden, Unavailable, InvalidArgument."""
         if reference.digest and not reference.digest.startswith("sha256:"):
             raise Unsupported(f"{reference.familiar}: only sha256 digests are supported")
-        wanted = platforms.parse_platform(platform) if platform else None
+        target = platforms.parse_platform(platform) if platform else None
         if not every_tag:
-            await self._pull_one(reference.with_default_tag(), credentials, progress, wanted)
+            await self._pull_one(reference.with_default_tag(), credentials, progress, target)
             return
         origin = PullSource(
             self._sharing, self._transport, reference, credentials, self._images.components, self._cluster_registry
@@ -80,27 +80,25 @@ class Puller:
         try:
             async with origin.open():
                 tags = await (await origin.repository()).list_tags()
-        except RegistryError as refusal:
-            raise pull_error(refusal, reference) from None
+        except RegistryError as error:
+            raise pull_error(error, reference) from None
         for tag in tags:
-            await self._pull_one(reference._replace(tag=tag), credentials, progress, wanted)
+            await self._pull_one(reference._replace(tag=tag), credentials, progress, target)
 
     async def _pull_one(
-        self, reference: Reference, credentials: Credentials, progress: ProgressReporter, wanted: Platform | None
+        self, reference: Reference, credentials: Credentials, progress: ProgressReporter, platform: Platform | None
     ) -> None:
         origin = PullSource(
             self._sharing, self._transport, reference, credentials, self._images.components, self._cluster_registry
         )
         try:
             async with origin.open():
-                await _ImagePull(self._images, self._layer_puller, origin, progress).run(wanted)
-        except RegistryError as refusal:
-            raise pull_error(refusal, reference) from None
+                await _ImagePull(self._images, self._layer_puller, origin, progress).run(platform)
+        except RegistryError as error:
+            raise pull_error(error, reference) from None
 
 
 class _ImagePull:
-    """Pulls one image."""
-
     def __init__(
         self, images: LocalImages, layers: LayerPuller, origin: PullSource, progress: ProgressReporter
     ) -> None:
@@ -113,23 +111,23 @@ class _ImagePull:
 
     async def run(self, wanted: Platform | None) -> None:
         reference = self._reference
-        before = self._find_local(str(reference))
-        if digest := await self._digest_if_up_to_date(before, wanted):
+        local = self._find_local(str(reference))
+        if digest := await self._digest_if_up_to_date(local, wanted):
             self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
             self._report_result(digest, newer=False)
             return
-        if before is None:
+        if local is None:
             await self._check_digest_access()
-        with self._components.pins.pin_scope() as hold:
-            found = await resolve_manifest(self._origin, hold, wanted)
+        with self._components.pins.pin_scope() as pins:
+            resolved = await resolve_manifest(self._origin, pins, wanted)
             self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
-            stored = await self._fetch_image(hold, found.manifest, wanted)
-            self._add_references(stored, found.digest)
+            stored = await self._fetch_image(pins, resolved.manifest, wanted)
+            self._add_references(stored, resolved.digest)
             if self._origin.is_public:
                 layers = (layer.digest for layer in stored.manifest.layers)
-                self._components.blobs.mark_public([found.digest, found.manifest.digest, stored.id, *layers])
+                self._components.blobs.mark_public([resolved.digest, resolved.manifest.digest, stored.id, *layers])
         self._images.publish_event("pull", stored.id, reference.familiar)
-        self._report_result(found.digest, newer=before is None or before.id != stored.id)
+        self._report_result(resolved.digest, newer=local is None or local.id != stored.id)
 
     def _find_local(self, text: str) -> StoredImage | None:
         try:
@@ -139,9 +137,8 @@ class _ImagePull:
 
     async def _check_digest_access(self) -> None:
         """Confirm with the registry that the digest belongs to this repository, since a cached manifest may be another's.
-
         An unreachable registry is tolerated, unless the user is confined and the cluster registry holds the manifest. Raises
-        Refusal and Unavailable.
+        RegistryError and Unavailable.
         """
         digest, confined = self._reference.digest, is_confined()
         if not digest or not (confined or digest in self._components.blobs):
@@ -149,24 +146,24 @@ class _ImagePull:
         try:
             await (await self._origin.repository()).resolve_digest(digest)
         except (RegistryError, Unavailable) as error:
-            away = isinstance(error, Unavailable) or retry.is_transient(error.status)
-            if not away or (confined and await self._origin.is_in_cluster_registry(digest)):
+            unreachable = isinstance(error, Unavailable) or retry.is_transient(error.status)
+            if not unreachable or (confined and await self._origin.is_in_cluster_registry(digest)):
                 raise
 
-    async def _digest_if_up_to_date(self, before: StoredImage | None, wanted: Platform | None) -> str:
+    async def _digest_if_up_to_date(self, local: StoredImage | None, platform: Platform | None) -> str:
         """Return the digest if the local image is up to date, otherwise "". Uses HEAD, which does not count toward pull quotas."""
-        if before is None or not matches_platform(before, wanted or platforms.host_platform()):
+        if local is None or not matches_platform(local, platform or platforms.host_platform()):
             return ""
         name = self._reference.digest or self._reference.tag
         digest = self._reference.digest or await (await self._origin.repository()).resolve_digest(name)
-        known = self._find_local(str(_digest_reference(self._reference, digest))) if digest else None
-        return digest if known is not None and known.id == before.id else ""
+        current = self._find_local(str(_digest_reference(self._reference, digest))) if digest else None
+        return digest if current is not None and current.id == local.id else ""
 
-    async def _fetch_image(self, hold: PinSet, found: FetchedManifest, wanted: Platform | None) -> StoredImage:
-        manifest = parse_image_manifest(found)
+    async def _fetch_image(self, pins: PinSet, fetched: FetchedManifest, platform: Platform | None) -> StoredImage:
+        manifest = parse_image_manifest(fetched)
         image = manifest.config.digest
-        hold.add(image)
-        config = await self._origin.fetch_blob(hold, manifest.config)
+        pins.add(image)
+        config = await self._origin.fetch_blob(pins, manifest.config)
         parsed = parse_config(config)
         diff_ids = parsed.rootfs.diff_ids
         if len(diff_ids) != len(manifest.layers):
@@ -177,17 +174,17 @@ class _ImagePull:
         if image not in self._components.catalog:
             blobs = [layer.digest for layer in manifest.layers]
             self._components.garbage.leases.acquire(image, [*chains, *blobs])
-        layers = await self._pull_layers(hold, manifest, diff_ids, chains, image)
-        stored = await self._components.add_image(hold, config, layers, manifest=found.data)
+        layers = await self._pull_layers(pins, manifest, diff_ids, chains, image)
+        stored = await self._components.add_image(pins, config, layers, manifest=fetched.data)
         self._components.garbage.leases.release(image)
-        if wanted and not matches_platform(stored, wanted):
+        if platform and not matches_platform(stored, platform):
             self._progress.report_status(
-                f"image platform ({platforms.platform_of(stored.config)}) does not match the one asked for ({wanted})"
+                f"image platform ({platforms.platform_of(stored.config)}) does not match the one asked for ({platform})"
             )
         return stored
 
     async def _pull_layers(
-        self, hold: PinSet, manifest: Manifest, diff_ids: list[str], chains: list[str], image: str
+        self, pins: PinSet, manifest: Manifest, diff_ids: list[str], chains: list[str], image: str
     ) -> list[Layer]:
         """Pull all layers concurrently; one failure cancels the rest. A permanent failure releases the lease on partial data."""
         parents = ["", *chains][:-1]
@@ -196,7 +193,7 @@ class _ImagePull:
                 tasks = [
                     group.create_task(
                         self._layer_puller.pull(
-                            hold,
+                            pins,
                             self._origin,
                             descriptor,
                             parent=parent,
@@ -223,53 +220,55 @@ class _ImagePull:
 
     def _report_result(self, digest: str, *, newer: bool) -> None:
         self._progress.report_status(f"Digest: {digest}")
-        words = "Downloaded newer image for" if newer else "Image is up to date for"
-        self._progress.report_status(f"Status: {words} {self._reference.familiar}")
+        status = "Downloaded newer image for" if newer else "Image is up to date for"
+        self._progress.report_status(f"Status: {status} {self._reference.familiar}")
 
 
-async def resolve_manifest(origin: PullSource, hold: PinSet, wanted: Platform | None) -> ResolvedManifest:
+async def resolve_manifest(origin: PullSource, pins: PinSet, platform: Platform | None) -> ResolvedManifest:
     """Resolve a tag or digest to an image manifest, following indexes."""
-    top = found = await origin.fetch_manifest(hold, origin.reference.digest or origin.reference.tag)
+    top = fetched = await origin.fetch_manifest(pins, origin.reference.digest or origin.reference.tag)
     for _ in range(4):
-        if found.media_type not in INDEX_TYPES:
-            return ResolvedManifest(top.digest, found)
+        if fetched.media_type not in INDEX_TYPES:
+            return ResolvedManifest(top.digest, fetched)
         entries = [
-            entry for entry in parse_image_index(found).manifests if entry.media_type in (*MANIFEST_TYPES, *INDEX_TYPES)
+            entry
+            for entry in parse_image_index(fetched).manifests
+            if entry.media_type in (*MANIFEST_TYPES, *INDEX_TYPES)
         ]
-        chosen = platforms.best_platform_index(
-            wanted or platforms.host_platform(), [entry.platform for entry in entries]
+        best = platforms.best_platform_index(
+            platform or platforms.host_platform(), [entry.platform for entry in entries]
         )
-        found = await origin.fetch_manifest(hold, entries[chosen].digest)
+        fetched = await origin.fetch_manifest(pins, entries[best].digest)
     raise InvalidArgument(f"{origin.reference.familiar} is an index of indexes, more than 4 deep")
 
 
-def parse_image_index(found: FetchedManifest) -> ImageIndex:
+def parse_image_index(fetched: FetchedManifest) -> ImageIndex:
     try:
-        return msgspec.convert(without_nulls(msgspec.json.decode(found.data)), ImageIndex)
+        return msgspec.convert(without_nulls(msgspec.json.decode(fetched.data)), ImageIndex)
     except msgspec.MsgspecError as error:
-        raise InvalidArgument(f"the registry sent an invalid index {found.digest}: {error}") from None
+        raise InvalidArgument(f"the registry sent an invalid index {fetched.digest}: {error}") from None
 
 
-def parse_image_manifest(found: FetchedManifest) -> Manifest:
+def parse_image_manifest(fetched: FetchedManifest) -> Manifest:
     """Parse and validate an image manifest. Raises Unsupported for other artifacts and InvalidArgument if it is malformed."""
-    if found.media_type in DOCKER_SCHEMA1:
+    if fetched.media_type in DOCKER_SCHEMA1:
         raise Unsupported(
             "the registry has the image only as a manifest of Docker's schema 1, which is not supported any more: push the image again"
         )
-    if found.media_type not in MANIFEST_TYPES:
+    if fetched.media_type not in MANIFEST_TYPES:
         raise Unsupported(
-            f"the registry sent a {found.media_type or 'nameless media type'!r}, which is no image manifest"
+            f"the registry sent a {fetched.media_type or 'nameless media type'!r}, which is no image manifest"
         )
     try:
-        manifest = parse_manifest(found.data)
+        manifest = parse_manifest(fetched.data)
     except msgspec.MsgspecError as error:
-        raise InvalidArgument(f"the registry sent an invalid manifest {found.digest}: {error}") from None
+        raise InvalidArgument(f"the registry sent an invalid manifest {fetched.digest}: {error}") from None
     if manifest.config.media_type not in CONFIG_TYPES:
         raise Unsupported(f"{manifest.config.media_type!r} is no container image: it cannot run here")
-    for part in (manifest.config, *manifest.layers):
-        if not _is_digest(part.digest) or part.size < 0:
+    for blob in (manifest.config, *manifest.layers):
+        if not _is_digest(blob.digest) or blob.size < 0:
             raise InvalidArgument(
-                f"the manifest {found.digest} names a blob by {part.digest!r}, which is no sha256 digest"
+                f"the manifest {fetched.digest} names a blob by {blob.digest!r}, which is no sha256 digest"
             )
     return manifest
 
@@ -283,6 +282,5 @@ def _digest_reference(reference: Reference, digest: str) -> Reference:
     return reference._replace(tag="", digest=digest)
 
 
-def matches_platform(stored: StoredImage, wanted: Platform) -> bool:
-    """Return whether the image runs on the platform `wanted`."""
-    return platforms.matches_any_platform(stored.config, [wanted])
+def matches_platform(stored: StoredImage, platform: Platform) -> bool:
+    return platforms.matches_any_platform(stored.config, [platform])

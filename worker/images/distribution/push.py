@@ -42,14 +42,14 @@ class Pusher:
             async with open_repository(self._transport, references[0], credentials, "pull,push") as repository:
                 for reference in references:
                     stored = self._images.find(str(reference))
-                    own = (
+                    registry = (
                         self._cluster_registry
                         if self._cluster_registry is not None and self._cluster_registry.serves_domain(reference.domain)
                         else None
                     )
-                    await _ImagePush(self._images, repository, stored, progress, own).run(reference)
-        except RegistryError as refusal:
-            raise translate_registry_error(refusal) from None
+                    await _ImagePush(self._images, repository, stored, progress, registry).run(reference)
+        except RegistryError as error:
+            raise translate_registry_error(error) from None
 
 
 class _ImagePush:
@@ -71,19 +71,19 @@ class _ImagePush:
 
     async def run(self, reference: Reference) -> None:
         manifest = self._stored.manifest
-        named = zip(manifest.layers, self._stored.config.rootfs.diff_ids, strict=True)
-        blobs = {layer.digest: (layer, short_digest(diff_id)) for layer, diff_id in named}
-        with self._components.pins.pin_scope() as hold:
-            hold.add(self._stored.id, self._stored.record.manifest, *blobs, *self._stored.chains)
+        pairs = zip(manifest.layers, self._stored.config.rootfs.diff_ids, strict=True)
+        blobs = {layer.digest: (layer, short_digest(diff_id)) for layer, diff_id in pairs}
+        with self._components.pins.pin_scope() as pins:
+            pins.add(self._stored.id, self._stored.record.manifest, *blobs, *self._stored.chains)
             for _, name in blobs.values():
                 self._progress.report_layer_status("Preparing", name)
-            for tries in range(_MAX_MANIFEST_ATTEMPTS):
+            for attempt in range(_MAX_MANIFEST_ATTEMPTS):
                 await self._push_blobs(blobs.values())
                 try:
                     await self._push_manifest(reference)
                     break
-                except RegistryError as refusal:  # the registry may have just garbage collected the blobs
-                    if refusal.code != "MANIFEST_BLOB_UNKNOWN" or tries + 1 == _MAX_MANIFEST_ATTEMPTS:
+                except RegistryError as error:  # the registry may have just garbage collected the blobs
+                    if error.code != "MANIFEST_BLOB_UNKNOWN" or attempt + 1 == _MAX_MANIFEST_ATTEMPTS:
                         raise
 
     async def _push_blobs(self, layers: Iterable[tuple[Descriptor, str]]) -> None:
@@ -139,36 +139,36 @@ class _ImagePush:
     async def _exists_in_registry(self, digest: str) -> bool:
         try:
             await self._repository.request_with_retry("HEAD", f"{self._repository.base_url}/blobs/{digest}")
-        except RegistryError as refusal:
-            if refusal.status == 404:
+        except RegistryError as error:
+            if error.status == 404:
                 return False
             raise
         return True
 
     def _mount_sources(self, digest: str) -> list[Reference]:
         """Return other repositories on this registry that an image with this blob was pulled from or pushed to."""
-        target, found = self._repository.reference, dict[str, Reference]()
+        target, sources = self._repository.reference, dict[str, Reference]()
         for stored in self._components.catalog:
             if any(layer.digest == digest for layer in stored.manifest.layers):
                 for name in self._components.catalog.references(stored.id):
                     if name.digest and name.domain == target.domain and name.path != target.path:
-                        found[name.path] = name
-        return list(found.values())[:3]
+                        sources[name.path] = name
+        return list(sources.values())[:3]
 
     async def _try_mount(self, digest: str, source: Reference) -> bool:
         url = str(URL(f"{self._repository.base_url}/blobs/uploads/").with_query({"mount": digest, "from": source.path}))
         scope = f"{self._repository.scope} repository:{source.path}:pull"
         try:
-            answer = await self._repository.request_with_retry("POST", url, scope=scope)
+            response = await self._repository.request_with_retry("POST", url, scope=scope)
         except (RegistryError, ShoalError):
             return False  # no access to the source; upload the blob instead
-        if answer.status == 202:
-            await self._cancel_upload(_upload_location(answer))
-        return answer.status == 201
+        if response.status == 202:
+            await self._cancel_upload(_upload_location(response))
+        return response.status == 201
 
-    async def _cancel_upload(self, place: URL) -> None:
+    async def _cancel_upload(self, location: URL) -> None:
         try:
-            await self._repository.request_with_retry("DELETE", str(place))
+            await self._repository.request_with_retry("DELETE", str(location))
         except (RegistryError, ShoalError):
             return  # the registry will expire the upload
 
@@ -178,10 +178,10 @@ class _ImagePush:
         attempts = RetryState(self._repository.endpoint.host)
         while True:
             try:
-                answer = await self._repository.request_with_retry(
+                response = await self._repository.request_with_retry(
                     "POST", f"{self._repository.base_url}/blobs/uploads/"
                 )
-                target = str(_upload_location(answer).update_query({"digest": blob.digest}))
+                target = str(_upload_location(response).update_query({"digest": blob.digest}))
                 size = file.stat().st_size
                 headers = {"Content-Type": OCTET_STREAM, "Content-Length": str(size)}
                 body = partial(self._stream_blob, file, name, size)
@@ -193,15 +193,15 @@ class _ImagePush:
                     return  # only the response was lost
 
     async def _stream_blob(self, file: Path, name: str, total: int) -> AsyncIterator[bytes]:
-        done = 0
+        sent = 0
         with file.open("rb") as source:
             while data := await asyncio.to_thread(source.read, _CHUNK_SIZE):
                 yield data
-                done += len(data)
+                sent += len(data)
                 if name:
-                    self._progress.report_bytes("Pushing", name, done, total)
+                    self._progress.report_bytes("Pushing", name, sent, total)
 
 
-def _upload_location(answer: RegistryResponse) -> URL:
+def _upload_location(response: RegistryResponse) -> URL:
     """Return the URL of the upload session that a response started."""
-    return answer.url.join(URL(answer.headers.get("Location", ""), encoded=True))
+    return response.url.join(URL(response.headers.get("Location", ""), encoded=True))

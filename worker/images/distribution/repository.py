@@ -70,53 +70,56 @@ class RepositoryClient:
         return not self._authorizer.sent_credentials and not self._client.uses_client_certificate
 
     async def send(self, method: str, url: str, *, scope: str = "", **options: Any) -> aiohttp.ClientResponse:
-        """Send one authenticated request. The caller closes the response. Raises Refusal for 4xx and 5xx.
-
+        """Send one authenticated request. The caller closes the response. Raises RegistryError for 4xx and 5xx.
         `data` may be a function that creates the body, because the request is resent if the token has expired. Credentials are
         never sent to other hosts, such as upload locations.
         """
-        scope, ours = scope or self.scope, URL(url, encoded=True).origin() == self._origin
+        scope, same_origin = scope or self.scope, URL(url, encoded=True).origin() == self._origin
         for last in (False, True):
-            header = self._authorizer.header(scope) if ours else ""
+            header = self._authorizer.header(scope) if same_origin else ""
             headers = {**options.get("headers", {}), **({"Authorization": header} if header else {})}
-            answer = await self._client.send_request(method, url, **{**options, "headers": headers})
-            if answer.status < 400:
-                return answer
-            async with answer:
-                told = answer.headers.getall("WWW-Authenticate", [])
-                text = await read_prefix(answer.content, MAX_JSON_BYTES)
+            response = await self._client.send_request(method, url, **{**options, "headers": headers})
+            if response.status < 400:
+                return response
+            async with response:
+                challenges = response.headers.getall("WWW-Authenticate", [])
+                text = await read_prefix(response.content, MAX_JSON_BYTES)
             if (
-                answer.status == 401
-                and ours
+                response.status == 401
+                and same_origin
                 and not last
-                and await self._authorizer.handle_challenge(told, scope, header)
+                and await self._authorizer.handle_challenge(challenges, scope, header)
             ):
                 continue
-            lacks = any(found.fields.get("error") == "insufficient_scope" for found in challenge.parse_challenges(told))
-            refusal = RegistryError(answer.status, text, str(answer.url), scope_lacks=lacks)
-            refusal.retry_after = answer.headers.get("Retry-After", "")
-            raise refusal
+            lacks_scope = any(
+                parsed.fields.get("error") == "insufficient_scope" for parsed in challenge.parse_challenges(challenges)
+            )
+            error = RegistryError(response.status, text, str(response.url), scope_lacks=lacks_scope)
+            error.retry_after = response.headers.get("Retry-After", "")
+            raise error
         raise AssertionError("unreachable")
 
     async def request_with_retry(self, method: str, url: str, **options: Any) -> RegistryResponse:
-        """Send a request and read its small response, retrying transient failures. Raises Refusal and Unavailable."""
+        """Send a request and read its small response, retrying transient failures. Raises RegistryError and Unavailable."""
         attempts = RetryState(self.endpoint.host)
         while True:
             try:
-                async with await self.send(method, url, **options) as answer:
-                    return RegistryResponse(answer.url, answer.status, answer.headers, await _read_small_body(answer))
+                async with await self.send(method, url, **options) as response:
+                    return RegistryResponse(
+                        response.url, response.status, response.headers, await _read_small_body(response)
+                    )
             except (RegistryError, *NETWORK_ERRORS) as error:
                 await attempts.wait_or_raise(error)
 
     async def fetch_manifest(self, name: str) -> FetchedManifest:
-        """Fetch a manifest by tag or digest, verifying the digest if one was given. Raises Refusal and InvalidArgument."""
-        answer = await self.request_with_retry(
+        """Fetch a manifest by tag or digest, verifying the digest if one was given. Raises RegistryError and InvalidArgument."""
+        response = await self.request_with_retry(
             "GET", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
         )
-        digest = digest_of(answer.body)
+        digest = digest_of(response.body)
         if ":" in name and digest != name:
             raise InvalidArgument(f"manifest verification failed for digest {name}: the registry sent {digest}")
-        return FetchedManifest(answer.body, answer.headers.get("Content-Type", "").split(";")[0].strip(), digest)
+        return FetchedManifest(response.body, response.headers.get("Content-Type", "").split(";")[0].strip(), digest)
 
     async def resolve_digest(self, name: str) -> str:
         """Resolve a tag to its current digest with HEAD, or return "" if the registry does not report one.
@@ -124,46 +127,46 @@ class RepositoryClient:
         If HEAD is refused, fall back to GET: some registries do not support HEAD, and its errors have no body to explain them.
         """
         try:
-            answer = await self.request_with_retry(
+            response = await self.request_with_retry(
                 "HEAD", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
             )
         except RegistryError:
             return (await self.fetch_manifest(name)).digest
-        return answer.headers.get("Docker-Content-Digest", "")
+        return response.headers.get("Docker-Content-Digest", "")
 
     async def fetch_small_blob(self, digest: str) -> bytes:
         """Fetch and verify a small blob, such as a config."""
-        answer = await self.request_with_retry("GET", f"{self.base_url}/blobs/{digest}")
-        if (found := digest_of(answer.body)) != digest:
+        response = await self.request_with_retry("GET", f"{self.base_url}/blobs/{digest}")
+        if (actual := digest_of(response.body)) != digest:
             raise InvalidArgument(
-                f"filesystem layer verification failed for digest {digest}: the registry sent {found}"
+                f"filesystem layer verification failed for digest {digest}: the registry sent {actual}"
             )
-        return answer.body
+        return response.body
 
     async def list_tags(self) -> list[str]:
         """Return all tags, following pagination."""
         import msgspec
 
-        url, found = f"{self.base_url}/tags/list?n=1000", list[str]()
+        url, tags = f"{self.base_url}/tags/list?n=1000", list[str]()
         for _ in range(1000):
-            answer = await self.request_with_retry("GET", url)
-            page = msgspec.json.decode(answer.body, type=dict[str, Any])
-            found += [str(tag) for tag in page.get("tags") or []]
-            link = answer.headers.get("Link", "")
+            response = await self.request_with_retry("GET", url)
+            page = msgspec.json.decode(response.body, type=dict[str, Any])
+            tags += [str(tag) for tag in page.get("tags") or []]
+            link = response.headers.get("Link", "")
             if not (link.startswith("<") and 'rel="next"' in link):
                 break
-            place = link[1:].partition(">")[0]
-            url = place if "://" in place else f"{self.endpoint.url}{place}"
-        return found
+            location = link[1:].partition(">")[0]
+            url = location if "://" in location else f"{self.endpoint.url}{location}"
+        return tags
 
 
-async def _read_small_body(answer: aiohttp.ClientResponse) -> bytes:
+async def _read_small_body(response: aiohttp.ClientResponse) -> bytes:
     """Read a small body, which is empty after HEAD regardless of Content-Length. Raises TooLarge."""
     body = b""
-    async for chunk in answer.content.iter_chunked(_CHUNK_SIZE):
+    async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
         body += chunk
         if len(body) > MAX_JSON_BYTES:
-            raise TooLarge(f"the registry's answer to {answer.url} is larger than {MAX_JSON_BYTES} bytes")
+            raise TooLarge(f"the registry's answer to {response.url} is larger than {MAX_JSON_BYTES} bytes")
     return body
 
 
@@ -180,21 +183,21 @@ class RetryState:
 
     async def wait_or_raise(self, error: BaseException) -> None:
         """Sleep and return if the request should be retried; otherwise raise."""
-        told = ""
+        retry_after = ""
         if isinstance(error, RegistryError):
             if not retry.is_transient(error.status):
                 raise error
-            told = error.retry_after
+            retry_after = error.retry_after
         elif isinstance(error, aiohttp.ClientConnectorError) and not self._reached:
             self._count += retry.MAX_ATTEMPTS - 2  # cannot connect: retry only once
         elif isinstance(error, ValueError):
             raise InvalidArgument(f"registry {self._host}: {error}") from None  # aiohttp.InvalidURL
-        wait = retry.retry_delay(self._count, told, spread=random.random())
-        if self._count + 1 >= retry.MAX_ATTEMPTS or wait > retry.MAX_RETRY_AFTER:
+        delay = retry.retry_delay(self._count, retry_after, spread=random.random())
+        if self._count + 1 >= retry.MAX_ATTEMPTS or delay > retry.MAX_RETRY_AFTER:
             if isinstance(error, RegistryError):
                 raise error
             raise Unavailable(f"registry {self._host} cannot be reached: {describe_request_error(error)}")
-        await asyncio.sleep(wait)
+        await asyncio.sleep(delay)
         self._count += 1
 
 
@@ -207,8 +210,7 @@ async def open_repository(
     places: Sequence[RegistryEndpoint] = (),
 ) -> AsyncIterator[RepositoryClient]:
     """Open the repository at the first endpoint that responds. `places` defaults to the configured endpoints.
-
-    Raises Unavailable, Refusal and Forbidden.
+    Raises Unavailable, RegistryError and Forbidden.
     """
     places = places or registry_endpoints(reference.domain, transport.settings, push="push" in actions)
     async with transport.use():
@@ -224,8 +226,8 @@ async def _first_usable_repository(
 ) -> RepositoryClient:
     failure: Exception | None = None
     for endpoint in candidates:
-        account = Credentials() if endpoint.mirror else credentials
-        repository = RepositoryClient(EndpointClient(transport, endpoint), reference, account, actions)
+        auth = Credentials() if endpoint.mirror else credentials
+        repository = RepositoryClient(EndpointClient(transport, endpoint), reference, auth, actions)
         try:
             if await _is_usable(repository):
                 return repository
@@ -260,5 +262,5 @@ async def _is_usable(repository: RepositoryClient) -> bool:
 
 async def _ping(repository: RepositoryClient) -> None:
     """Check that the endpoint responds. Any status is accepted, because the real request gets a better error."""
-    answer = await repository._client.send_request("GET", f"{repository.endpoint.url}/v2/")
-    answer.release()
+    response = await repository._client.send_request("GET", f"{repository.endpoint.url}/v2/")
+    response.release()

@@ -16,20 +16,20 @@ def is_transient(status: int) -> bool:
     return status in _TRANSIENT_STATUSES
 
 
-def retry_delay(attempt: int, told: str = "", *, now: datetime | None = None, spread: float = 0.5) -> float:
+def retry_delay(attempt: int, retry_after: str = "", *, now: datetime | None = None, spread: float = 0.5) -> float:
     """Return the seconds to wait after failure number `attempt` (from 0).
 
-    `told` is the Retry-After header and `spread` is jitter from 0 to 1.
+    `retry_after` is the Retry-After header and `spread` is jitter from 0 to 1.
     """
-    wait = min(_INITIAL_DELAY * (1 << attempt), _MAX_DELAY) * (0.75 + spread / 2)
-    return max(wait, _parse_retry_after(told, now or datetime.now(UTC)))
+    delay = min(_INITIAL_DELAY * (1 << attempt), _MAX_DELAY) * (0.75 + spread / 2)
+    return max(delay, _parse_retry_after(retry_after, now or datetime.now(UTC)))
 
 
-def _parse_retry_after(told: str, now: datetime) -> float:
-    if told.strip().isdecimal():
-        return float(told)
+def _parse_retry_after(header: str, now: datetime) -> float:
+    if header.strip().isdecimal():
+        return float(header)
     try:
-        moment = parsedate_to_datetime(told)
+        moment = parsedate_to_datetime(header)
     except (TypeError, ValueError, IndexError):
         return 0.0
     return max(0.0, moment.timestamp() - now.timestamp()) if moment.tzinfo else 0.0

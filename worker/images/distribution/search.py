@@ -29,12 +29,12 @@ async def search_registry(
     """
     if not 0 <= limit <= 100:
         raise InvalidArgument(f"limit {limit} is outside the range of [1, 100]")
-    domain, words = _split_term(term)
-    reference = Reference(domain, words)
+    domain, keywords = _split_term(term)
+    reference = Reference(domain, keywords)
     async with open_repository(
         transport, reference, credentials, places=_search_endpoints(transport, domain)
     ) as repository:
-        rows = await _query(repository, words, limit or 25)
+        rows = await _query(repository, keywords, limit or 25)
     return [row for row in rows if _matches_filters(row, filters)]
 
 
@@ -46,34 +46,34 @@ def _split_term(term: str) -> tuple[str, str]:
 
 
 def _search_endpoints(transport: RegistryTransport, domain: str) -> list[RegistryEndpoint]:
-    found = registry_endpoints(domain, transport.settings, push=True)
+    endpoints = registry_endpoints(domain, transport.settings, push=True)
     return [
-        RegistryEndpoint(f"https://{_HUB_INDEX_HOST}", True) if place.host == DOCKER_HUB_HOST else place
-        for place in found
+        RegistryEndpoint(f"https://{_HUB_INDEX_HOST}", True) if endpoint.host == DOCKER_HUB_HOST else endpoint
+        for endpoint in endpoints
     ]
 
 
-async def _query(repository: RepositoryClient, words: str, limit: int) -> list[dict[str, Any]]:
-    url = str(URL(f"{repository.endpoint.url}/v1/search").with_query({"q": words, "n": str(limit)}))
+async def _query(repository: RepositoryClient, keywords: str, limit: int) -> list[dict[str, Any]]:
+    url = str(URL(f"{repository.endpoint.url}/v1/search").with_query({"q": keywords, "n": str(limit)}))
     try:
-        answer = await repository.request_with_retry("GET", url)
-        found = msgspec.json.decode(answer.body, type=dict[str, Any])
-    except RegistryError as refusal:
-        if refusal.status == 404:
+        response = await repository.request_with_retry("GET", url)
+        document = msgspec.json.decode(response.body, type=dict[str, Any])
+    except RegistryError as error:
+        if error.status == 404:
             raise NotFound(f"registry {repository.endpoint.host} has no search: it has no /v1/search") from None
-        raise translate_registry_error(refusal) from None
+        raise translate_registry_error(error) from None
     except msgspec.MsgspecError:
         raise NotFound(f"registry {repository.endpoint.host} has no search: what it answers is no JSON") from None
-    return [_normalize_result(row) for row in found.get("results") or []]
+    return [_normalize_result(row) for row in document.get("results") or []]
 
 
-def _normalize_result(found: dict[str, Any]) -> dict[str, Any]:
+def _normalize_result(row: dict[str, Any]) -> dict[str, Any]:
     return {
-        "star_count": int(found.get("star_count") or 0),
-        "is_official": bool(found.get("is_official")),
-        "name": str(found.get("name", "")),
-        "is_automated": bool(found.get("is_automated")),
-        "description": str(found.get("description") or ""),
+        "star_count": int(row.get("star_count") or 0),
+        "is_official": bool(row.get("is_official")),
+        "name": str(row.get("name", "")),
+        "is_automated": bool(row.get("is_automated")),
+        "description": str(row.get("description") or ""),
     }
 
 
@@ -83,5 +83,5 @@ def _matches_filters(row: dict[str, Any], filters: Filters) -> bool:
     return (
         (official is None or row["is_official"] is official)
         and (automated is None or row["is_automated"] is automated)
-        and all(row["star_count"] >= least for least in stars)
+        and all(row["star_count"] >= minimum for minimum in stars)
     )

@@ -41,10 +41,10 @@ class RegistryAuthorizer:
         """Return the cached Authorization header for a scope, or "" if there is none yet."""
         return self._headers.get(scope) or self._headers.get("", "")
 
-    async def handle_challenge(self, headers: list[str], scope: str, failed: str) -> bool:
-        """Respond to the challenges of a 401, where `failed` is the rejected header. Return whether there is a new header to try."""
+    async def handle_challenge(self, headers: list[str], scope: str, rejected: str) -> bool:
+        """Respond to the challenges of a 401 that rejected the given Authorization header. Return whether there is a new header to try."""
         async with self._lock:
-            if self.header(scope) != failed:
+            if self.header(scope) != rejected:
                 return True  # another request already refreshed it
             chosen = challenge.choose_challenge(challenge.parse_challenges(headers))
             if chosen is None:
@@ -54,52 +54,52 @@ class RegistryAuthorizer:
                     )
                 return False
             if chosen.scheme == "basic":
-                return self._use_basic_auth(failed)
+                return self._use_basic_auth(rejected)
             self._headers[scope] = f"Bearer {await self._fetch_token(dict(chosen.fields), scope)}"
-            return self._headers[scope] != failed
+            return self._headers[scope] != rejected
 
-    def _use_basic_auth(self, failed: str) -> bool:
+    def _use_basic_auth(self, rejected: str) -> bool:
         self.sent_credentials = bool(self._credentials.username)
         self._headers[""] = _basic_auth_header(self._credentials) if self.sent_credentials else ""
-        return self._headers[""] not in ("", failed)
+        return self._headers[""] not in ("", rejected)
 
     async def _fetch_token(self, fields: dict[str, str], scope: str) -> str:
         scopes = list(dict.fromkeys([*scope.split(" "), *fields.get("scope", "").split(" ")]))
-        given, realm = self._credentials, fields["realm"]
-        self.sent_credentials = bool(given.identity_token or given.username)
+        credentials, realm = self._credentials, fields["realm"]
+        self.sent_credentials = bool(credentials.identity_token or credentials.username)
         service = fields.get("service", "")
-        if given.identity_token:
-            form = {"grant_type": "refresh_token", "refresh_token": given.identity_token, "service": service}
+        if credentials.identity_token:
+            form = {"grant_type": "refresh_token", "refresh_token": credentials.identity_token, "service": service}
             form |= {"client_id": CLIENT_ID, "scope": " ".join(filter(None, scopes))}
-            answer = await self._http.send_request("POST", realm, data=form)
+            response = await self._http.send_request("POST", realm, data=form)
         else:
             query = [("service", service), ("client_id", CLIENT_ID), *(("scope", name) for name in scopes if name)]
-            if given.username:
-                query.append(("account", given.username))
+            if credentials.username:
+                query.append(("account", credentials.username))
             if self._offline:
                 query.append(("offline_token", "true"))
-            headers = {"Authorization": _basic_auth_header(given)} if given.username else {}
-            answer = await self._http.send_request("GET", realm, params=query, headers=headers)
-        found = await _read_token_response(answer, realm)
-        self.identity_token = str(found.get("refresh_token") or given.identity_token)
-        if not (token := found.get("token") or found.get("access_token")):
+            headers = {"Authorization": _basic_auth_header(credentials)} if credentials.username else {}
+            response = await self._http.send_request("GET", realm, params=query, headers=headers)
+        body = await _read_token_response(response, realm)
+        self.identity_token = str(body.get("refresh_token") or credentials.identity_token)
+        if not (token := body.get("token") or body.get("access_token")):
             raise Unavailable(
-                f"authorization server {answer.url.host} did not include a token in the response: "
+                f"authorization server {response.url.host} did not include a token in the response: "
                 "check the registry's token service and any proxy in front of it"
             )
         return str(token)
 
 
-async def _read_token_response(answer: aiohttp.ClientResponse, realm: str) -> dict[str, Any]:
-    async with answer:
-        if answer.status in (401, 403):
+async def _read_token_response(response: aiohttp.ClientResponse, realm: str) -> dict[str, Any]:
+    async with response:
+        if response.status in (401, 403):
             raise Forbidden(
-                f"unauthorized: incorrect username or password: {answer.url.host} gives no token ({answer.status})"
+                f"unauthorized: incorrect username or password: {response.url.host} gives no token ({response.status})"
             )
-        if answer.status >= 400:
-            raise RegistryError(answer.status, await read_prefix(answer.content, _MAX_RESPONSE_BYTES), realm)
+        if response.status >= 400:
+            raise RegistryError(response.status, await read_prefix(response.content, _MAX_RESPONSE_BYTES), realm)
         data = await read_bounded(
-            answer.content, _MAX_RESPONSE_BYTES, f"the response of authorization server {answer.url.host}"
+            response.content, _MAX_RESPONSE_BYTES, f"the response of authorization server {response.url.host}"
         )
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
@@ -107,5 +107,5 @@ async def _read_token_response(answer: aiohttp.ClientResponse, realm: str) -> di
         return {}
 
 
-def _basic_auth_header(given: Credentials) -> str:
-    return "Basic " + base64.b64encode(f"{given.username}:{given.password}".encode()).decode()
+def _basic_auth_header(credentials: Credentials) -> str:
+    return "Basic " + base64.b64encode(f"{credentials.username}:{credentials.password}".encode()).decode()

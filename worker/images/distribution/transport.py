@@ -59,13 +59,17 @@ class RegistryTransport(LazySessionPool):
     def session_for(self, endpoint: RegistryEndpoint, target: URL) -> aiohttp.ClientSession:
         """Return the session for a request to `target` made on behalf of `endpoint`, such as a redirect or a token request."""
         host, settings = endpoint.host, self.settings
-        named = (
+        configured = (
             endpoint.mirror
             or is_local_registry(host, settings.registry)
             or is_listed_insecure(host, settings.insecure_registries)
         )
-        free = self.trusted_endpoints or (named and _host_and_port(target) == host) or proxy_for_url(target) is not None
-        return self.session if free or not is_confined() else self._confined_pool.session
+        exempt = (
+            self.trusted_endpoints
+            or (configured and _host_and_port(target) == host)
+            or proxy_for_url(target) is not None
+        )
+        return self.session if exempt or not is_confined() else self._confined_pool.session
 
 
 def _host_and_port(target: URL) -> str:
@@ -73,10 +77,10 @@ def _host_and_port(target: URL) -> str:
     return target.authority.rpartition("@")[2]
 
 
-def _create_session(make: Callable[[tuple[Any, ...]], socket.socket] | None = None) -> aiohttp.ClientSession:
+def _create_session(socket_factory: Callable[[tuple[Any, ...]], socket.socket] | None = None) -> aiohttp.ClientSession:
     # Digests cover the stored bytes, so disable transfer compression.
     headers = {"User-Agent": f"shoal/{VERSION}", "Accept-Encoding": "identity"}
-    connector = aiohttp.TCPConnector(limit_per_host=16, socket_factory=make)
+    connector = aiohttp.TCPConnector(limit_per_host=16, socket_factory=socket_factory)
     # All users of the node share this session, and Harbor rejects uploads that carry its session cookie.
     cookies = aiohttp.DummyCookieJar()
     return aiohttp.ClientSession(
@@ -100,22 +104,22 @@ class EndpointClient:
         Unavailable.
         """
         target, data = URL(url, encoded=True), options.pop("data", None)
-        reads = method in ("GET", "HEAD")
+        is_read = method in ("GET", "HEAD")
         options.setdefault("timeout", _UPLOAD_TIMEOUT if method == "PUT" else _TIMEOUT)
         for _ in range(_MAX_REDIRECTS):
-            answer = await self._send_once(method, target, data() if callable(data) else data, options)
-            place = answer.headers.get("Location", "")
-            if answer.status not in REDIRECT_STATUSES or not place:
-                return answer
-            answer.release()
-            if not reads and answer.status not in _BODY_PRESERVING_REDIRECTS:
+            response = await self._send_once(method, target, data() if callable(data) else data, options)
+            location = response.headers.get("Location", "")
+            if response.status not in REDIRECT_STATUSES or not location:
+                return response
+            response.release()
+            if not is_read and response.status not in _BODY_PRESERVING_REDIRECTS:
                 raise Unavailable(
-                    f"the registry at {target.origin()} redirects a {method} with status {answer.status}, so the content is not sent: "
+                    f"the registry at {target.origin()} redirects a {method} with status {response.status}, so the content is not sent: "
                     "use the registry's final address"
                 )
-            before, target = target, target.join(URL(place, encoded=True))
+            previous, target = target, target.join(URL(location, encoded=True))
             options.pop("params", None)
-            if target.origin() != before.origin():
+            if target.origin() != previous.origin():
                 options["headers"] = {k: v for k, v in options.get("headers", {}).items() if k != "Authorization"}
         raise Unavailable(f"the registry at {url} redirects more than {_MAX_REDIRECTS} times")
 
@@ -123,9 +127,13 @@ class EndpointClient:
         """Send a request without following redirects. Raises Forbidden if a confined user's request targets this node."""
         session = self._transport.session_for(self.endpoint, target)
         headers = {**options.get("headers", {}), **self._caller_headers(target)}
-        way: dict[str, Any] = {"ssl": self._ssl_for(target), "proxy": proxy_for_url(target), "allow_redirects": False}
+        routing: dict[str, Any] = {
+            "ssl": self._ssl_for(target),
+            "proxy": proxy_for_url(target),
+            "allow_redirects": False,
+        }
         try:
-            return await session.request(method, target, data=data, **{**options, "headers": headers}, **way)
+            return await session.request(method, target, data=data, **{**options, "headers": headers}, **routing)
         except aiohttp.ClientConnectorError as error:
             if isinstance(error.os_error, LocalAddressError):
                 raise Forbidden(f"registry {_host_and_port(target)} {error.os_error.strerror}") from None
@@ -133,11 +141,11 @@ class EndpointClient:
 
     def _caller_headers(self, target: URL) -> Mapping[str, str]:
         """Return headers that identify a deploy user to the cluster registry, so that it applies that user's permissions."""
-        own = (
+        is_local = (
             is_local_registry(self.endpoint.host, self._transport.settings.registry)
             and _host_and_port(target) == self.endpoint.host
         )
-        return caller.caller_headers() if own and caller.current().role == DEPLOY else {}
+        return caller.caller_headers() if is_local and caller.current().role == DEPLOY else {}
 
     def _ssl_for(self, target: URL) -> ssl.SSLContext | Literal[False]:
         host = _host_and_port(target)
@@ -152,9 +160,9 @@ def unreachable_registry_error(host: str, error: Exception | None, settings: Set
     """Build the error for an unreachable registry, with a suggested fix for TLS failures."""
     allow = f"shoald --insecure-registries {host}"
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        fault = getattr(error.certificate_error, "verify_message", "") or error.certificate_error
+        reason = getattr(error.certificate_error, "verify_message", "") or error.certificate_error
         return Unavailable(
-            f"the certificate of registry {host} is not trusted ({fault}): copy the certificate of its CA to "
+            f"the certificate of registry {host} is not trusted ({reason}): copy the certificate of its CA to "
             f"{settings.registry_certs / host}/ca.crt, or allow the registry without one by {allow}"
         )
     if isinstance(error, aiohttp.ClientSSLError):

@@ -37,8 +37,8 @@ def write_erofs_image(plain: Iterator[bytes], path: Path, options: ExtractOption
         start = end + -end % PAGE_SIZE
         packed = encode_metadata(tree.root, start)
         _write_at(file, packed, start)
-        place, content = encode_superblock(start, start + len(packed), tree.entries, chunked=chunked)
-        _write_at(file, content, place)
+        offset, content = encode_superblock(start, start + len(packed), tree.entries, chunked=chunked)
+        _write_at(file, content, offset)
         os.fsync(file)
     finally:
         os.close(file)
@@ -63,20 +63,20 @@ def _tee_to_file(plain: Iterator[bytes], file: int, max_bytes: int) -> Iterator[
 
 def _hole_candidates(root: DirectoryInode) -> list[Inode]:
     """Return the files that may have holes, without duplicates."""
-    nodes = (node for folder, _ in walk_directories(root) for node in folder.children.values())
+    nodes = (node for directory, _ in walk_directories(root) for node in directory.children.values())
     return list(
         dict.fromkeys(node for node in nodes if node.segments is not None or node.size >= sparse_files.MIN_SPARSE_SIZE)
     )
 
 
-def _append_sparse_file(file: int, node: Inode, segments: list[tuple[int, int]], place: int) -> int:
-    """Expand a sparse member at offset `place` after the archive, preserving holes. Return the new end of the image."""
+def _append_sparse_file(file: int, node: Inode, segments: list[tuple[int, int]], start: int) -> int:
+    """Expand a sparse member at offset `start` after the archive, preserving holes. Return the new end of the image."""
     source = node.start_block * BLOCK_SIZE
     for offset, length in segments:
-        _copy_range(file, source, place + offset, length)
+        _copy_range(file, source, start + offset, length)
         source += length
-    node.start_block = place // BLOCK_SIZE
-    return place + node.size
+    node.start_block = start // BLOCK_SIZE
+    return start + node.size
 
 
 def _copy_range(file: int, source: int, target: int, length: int) -> None:
@@ -86,8 +86,8 @@ def _copy_range(file: int, source: int, target: int, length: int) -> None:
         source, target, length = source + len(data), target + len(data), length - len(data)
 
 
-def _write_at(file: int, data: bytes, place: int) -> None:
+def _write_at(file: int, data: bytes, offset: int) -> None:
     view = memoryview(data)
     while view:
-        written = os.pwrite(file, view, place)
-        view, place = view[written:], place + written
+        written = os.pwrite(file, view, offset)
+        view, offset = view[written:], offset + written

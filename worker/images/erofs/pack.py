@@ -52,17 +52,17 @@ def encode_metadata(root: DirectoryInode, start: int) -> bytes:
     attributes = [_encode_xattrs(node) for node in order]
     inodes = bytearray(_allocate_inode_table(order, attributes))
     blocks: list[bytes] = []
-    free = (start + len(inodes)) // BLOCK_SIZE
-    for folder, parent in walk_directories(root):
-        data = _encode_directory(folder, parent)
-        folder.size, folder.start_block = len(data), free
+    next_block = (start + len(inodes)) // BLOCK_SIZE
+    for directory, parent in walk_directories(root):
+        data = _encode_directory(directory, parent)
+        directory.size, directory.start_block = len(data), next_block
         blocks.append(_pad_to_block(data))
-        free += len(blocks[-1]) // BLOCK_SIZE
+        next_block += len(blocks[-1]) // BLOCK_SIZE
     for node in order:
         if node.symlink_target and not _is_inline_symlink(node):
-            node.start_block = free
+            node.start_block = next_block
             blocks.append(_pad_to_block(os.fsencode(node.symlink_target)))
-            free += len(blocks[-1]) // BLOCK_SIZE
+            next_block += len(blocks[-1]) // BLOCK_SIZE
     for number, (node, xattrs) in enumerate(zip(order, attributes, strict=True), 1):
         inode = _encode_inode(node, number, xattrs)
         inodes[node.number * _INODE_SLOT_SIZE : node.number * _INODE_SLOT_SIZE + len(inode)] = inode
@@ -87,12 +87,12 @@ def encode_superblock(start: int, end: int, inodes: int, *, chunked: bool = Fals
 def _collect_inodes(root: DirectoryInode) -> list[Inode]:
     """Return each inode once, root first, and compute the link counts."""
     order: list[Inode] = []
-    for folder, _ in walk_directories(root):
-        order.append(folder)
-        folder.link_count += 2
-        for child in folder.children.values():
+    for directory, _ in walk_directories(root):
+        order.append(directory)
+        directory.link_count += 2
+        for child in directory.children.values():
             if isinstance(child, DirectoryInode):
-                folder.link_count += 1
+                directory.link_count += 1
                 continue
             if not child.link_count:
                 order.append(child)
@@ -104,11 +104,11 @@ def _allocate_inode_table(order: list[Inode], attributes: list[bytes]) -> bytes:
     """Number the inodes and return a zeroed table of the required size. No inode or inline symlink crosses a block boundary."""
     position = 0
     for node, xattrs in zip(order, attributes, strict=True):
-        whole = _INODE.size + (len(xattrs) + node.size if _is_inline_symlink(node) else 0)
-        if position % BLOCK_SIZE + whole > BLOCK_SIZE:
+        size = _INODE.size + (len(xattrs) + node.size if _is_inline_symlink(node) else 0)
+        if position % BLOCK_SIZE + size > BLOCK_SIZE:
             position += -position % BLOCK_SIZE
         node.number = position // _INODE_SLOT_SIZE
-        position += max(whole, _INODE.size + len(xattrs) + 4 * _chunk_count(node))
+        position += max(size, _INODE.size + len(xattrs) + 4 * _chunk_count(node))
         position += -position % _INODE_SLOT_SIZE
     return bytes(position + -position % BLOCK_SIZE)
 
@@ -122,14 +122,14 @@ def _encode_inode(node: Inode, number: int, xattrs: bytes) -> bytes:
     count = (len(xattrs) - _XATTR_HEADER_SIZE) // 4 + 1 if xattrs else 0
     inline = _is_inline_symlink(node)
     address = node.device if stat.S_ISCHR(node.mode) or stat.S_ISBLK(node.mode) else node.start_block
-    layout, behind = (_INLINE, os.fsencode(node.symlink_target)) if inline else (0, b"")
+    layout, tail = (_INLINE, os.fsencode(node.symlink_target)) if inline else (0, b"")
     if node.segments is not None:
-        layout, behind, address = _CHUNKED, _encode_chunk_table(node, node.segments), _chunk_bits(node) - _BLOCK_BITS
+        layout, tail, address = _CHUNKED, _encode_chunk_table(node, node.segments), _chunk_bits(node) - _BLOCK_BITS
     head = _INODE.pack(
         _EXTENDED | layout, count, node.mode, 0, node.size, 0 if inline or not node.size + node.device
         else address, number, node.uid, node.gid, seconds & (1 << 64) - 1, int((node.mtime - seconds) * 1e9), node.link_count,
     )  # fmt: skip
-    return head + xattrs + behind
+    return head + xattrs + tail
 
 
 def _chunk_bits(node: Inode) -> int:
@@ -149,10 +149,10 @@ def _encode_chunk_table(node: Inode, segments: list[tuple[int, int]]) -> bytes:
     return bytes(table)
 
 
-def _encode_directory(folder: DirectoryInode, parent: DirectoryInode) -> bytes:
+def _encode_directory(directory: DirectoryInode, parent: DirectoryInode) -> bytes:
     """Encode a directory sorted by name bytes. Each block holds its dirents followed by their names."""
-    names = [(os.fsencode(name), child) for name, child in folder.children.items()]
-    entries = sorted([(b".", folder), (b"..", parent), *names], key=lambda entry: entry[0])
+    names = [(os.fsencode(name), child) for name, child in directory.children.items()]
+    entries = sorted([(b".", directory), (b"..", parent), *names], key=lambda entry: entry[0])
     packed = [_encode_dirent_block(block) for block in _split_into_blocks(entries)]
     return b"".join([_pad_to_block(block) for block in packed[:-1]] + packed[-1:])
 
@@ -183,7 +183,7 @@ def _encode_xattrs(node: Inode) -> bytes:
     """Encode extended attributes, omitting namespaces that other file systems would not store either."""
     entries = []
     for name, value in (node.xattrs or {}).items():
-        prefix = next((known for known in _XATTR_PREFIX_INDEXES if name.startswith(known)), "")
+        prefix = next((namespace for namespace in _XATTR_PREFIX_INDEXES if name.startswith(namespace)), "")
         index = _XATTR_PREFIX_INDEXES.get(prefix) or _XATTR_NAME_INDEXES.get(name)
         if index is None:
             continue

@@ -73,9 +73,9 @@ class Inode:
         """Apply an entry's owner, mode, mtime and xattrs, except for overlayfs's own xattrs."""
         self.mode = stat.S_IFMT(self.mode) | entry.mode
         self.uid, self.gid, self.mtime = entry.uid, entry.gid, entry.mtime
-        given = {k: v for k, v in entry.xattrs.items() if not k.startswith(("trusted.overlay.", "user.overlay."))}
-        if given:
-            self.xattrs = {**(self.xattrs or {}), **given}
+        xattrs = {k: v for k, v in entry.xattrs.items() if not k.startswith(("trusted.overlay.", "user.overlay."))}
+        if xattrs:
+            self.xattrs = {**(self.xattrs or {}), **xattrs}
 
 
 class DirectoryInode(Inode):
@@ -100,8 +100,8 @@ class InodeTree:
         self._node_count = 0
         self._directory_cache: dict[str, DirectoryInode] = {}
 
-    def add(self, entry: TarEntry, place: int) -> None:
-        """Add an entry whose data starts at block `place`. Raises InvalidArgument, TooLarge and OSError, like `TarExtractor`."""
+    def add(self, entry: TarEntry, block: int) -> None:
+        """Add an entry whose data starts at block `block`. Raises InvalidArgument, TooLarge and OSError, like `TarExtractor`."""
         self._count_entry(entry)
         parts = split_member_name(entry.name)
         if not parts:
@@ -120,7 +120,7 @@ class InodeTree:
             if parent.children.pop(base, None) is not None:
                 self._invalidate_cache(path)
             parent.children[base] = (
-                self._resolve_hard_link(entry) if entry.type == HARD_LINK else _create_inode(entry, place)
+                self._resolve_hard_link(entry) if entry.type == HARD_LINK else _create_inode(entry, block)
             )
 
     def _count_entry(self, entry: TarEntry) -> None:
@@ -138,39 +138,39 @@ class InodeTree:
 
     def _ensure_directory(self, path: str) -> DirectoryInode:
         """Return the directory `path`, creating it if necessary."""
-        known = self._directory_cache.get(path)
-        if known is None:
-            known = self._directory_cache[path] = self._resolve_or_create(path)
-        return known
+        directory = self._directory_cache.get(path)
+        if directory is None:
+            directory = self._directory_cache[path] = self._resolve_or_create(path)
+        return directory
 
     def _resolve_or_create(self, path: str) -> DirectoryInode:
         try:
             return self._resolve(path)
         except FileNotFoundError:
-            above, _, base = path.rpartition("/")
-            siblings = self._ensure_directory(above).children
+            parent, _, base = path.rpartition("/")
+            siblings = self._ensure_directory(parent).children
         except NotADirectoryError:
             raise InvalidArgument(f"the archive puts a file below {path!r}, which is no folder") from None
         if base in siblings:
             raise InvalidArgument(f"the archive uses {path!r} as a folder, but it is a link that leads nowhere")
         self._count_node()
-        made = siblings[base] = DirectoryInode()
-        return made
+        directory = siblings[base] = DirectoryInode()
+        return directory
 
     def _resolve(self, path: str) -> DirectoryInode:
         """Return the directory at `path`. Raises FileNotFoundError, NotADirectoryError and OSError (ELOOP)."""
-        way = [self.root]
-        ahead = path.split("/")[::-1]
+        stack = [self.root]
+        pending = path.split("/")[::-1]
         links = 0
-        while ahead:
-            part = ahead.pop()
-            if part == ".." and len(way) > 1:
-                way.pop()
+        while pending:
+            part = pending.pop()
+            if part == ".." and len(stack) > 1:
+                stack.pop()
             if part in ("", ".", ".."):
                 continue
-            node = way[-1].children.get(part)
+            node = stack[-1].children.get(part)
             if isinstance(node, DirectoryInode):
-                way.append(node)
+                stack.append(node)
             elif node is None:
                 raise FileNotFoundError(path)
             elif not node.symlink_target:
@@ -180,49 +180,49 @@ class InodeTree:
                 if links > _MAX_SYMLINKS:
                     raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
                 if node.symlink_target.startswith("/"):
-                    way = [self.root]
-                ahead += node.symlink_target.split("/")[::-1]
-        return way[-1]
+                    stack = [self.root]
+                pending += node.symlink_target.split("/")[::-1]
+        return stack[-1]
 
     def _invalidate_cache(self, path: str) -> None:
         """Drop cached lookups of `path` and its descendants, which are about to be replaced."""
-        below = path + "/"
-        for known in [p for p in self._directory_cache if p == path or p.startswith(below)]:
-            del self._directory_cache[known]
+        prefix = path + "/"
+        for cached in [p for p in self._directory_cache if p == path or p.startswith(prefix)]:
+            del self._directory_cache[cached]
 
     def _add_directory(self, siblings: dict[str, Inode], base: str, path: str, entry: TarEntry) -> None:
-        there = siblings.get(base)
-        folder = there if isinstance(there, DirectoryInode) else DirectoryInode()
-        if there is not folder:
-            siblings[base] = folder
-            if there is not None:
+        existing = siblings.get(base)
+        directory = existing if isinstance(existing, DirectoryInode) else DirectoryInode()
+        if existing is not directory:
+            siblings[base] = directory
+            if existing is not None:
                 self._invalidate_cache(path)
-                if there.is_whiteout:
-                    folder.set_opaque()
-        folder.apply_metadata(entry)
+                if existing.is_whiteout:
+                    directory.set_opaque()
+        directory.apply_metadata(entry)
 
     def _resolve_hard_link(self, entry: TarEntry) -> Inode:
-        above, _, base = "/".join(split_member_name(entry.link)).rpartition("/")
+        parent, _, base = "/".join(split_member_name(entry.link)).rpartition("/")
         if not base:
             raise InvalidArgument(f"the archive's entry {entry.name!r} is a hard link to nothing")
         try:
-            found = self._resolve(above).children[base]
+            target = self._resolve(parent).children[base]
         except (FileNotFoundError, NotADirectoryError, KeyError):
             raise InvalidArgument(
                 f"the archive's entry {entry.name!r} is a hard link to {entry.link!r}, which is not there"
             ) from None
-        if isinstance(found, DirectoryInode):
+        if isinstance(target, DirectoryInode):
             raise InvalidArgument(f"the archive's entry {entry.name!r} is a hard link to the folder {entry.link!r}")
-        return found
+        return target
 
 
 def walk_directories(root: DirectoryInode) -> Iterator[tuple[DirectoryInode, DirectoryInode]]:
     """Yield (directory, parent) for every directory, root first."""
-    ahead = [(root, root)]
-    while ahead:
-        folder, parent = ahead.pop()
-        yield folder, parent
-        ahead += ((child, folder) for child in folder.children.values() if isinstance(child, DirectoryInode))
+    pending = [(root, root)]
+    while pending:
+        directory, parent = pending.pop()
+        yield directory, parent
+        pending += ((child, directory) for child in directory.children.values() if isinstance(child, DirectoryInode))
 
 
 def _apply_whiteout(parent: DirectoryInode, base: str) -> None:
@@ -233,12 +233,12 @@ def _apply_whiteout(parent: DirectoryInode, base: str) -> None:
     if base.startswith(RESERVED_PREFIX):
         return
     hidden = whiteout_target(base)
-    there = parent.children.setdefault(hidden, Inode(stat.S_IFCHR))
-    if isinstance(there, DirectoryInode):
-        there.set_opaque()
+    node = parent.children.setdefault(hidden, Inode(stat.S_IFCHR))
+    if isinstance(node, DirectoryInode):
+        node.set_opaque()
 
 
-def _create_inode(entry: TarEntry, place: int) -> Inode:
+def _create_inode(entry: TarEntry, block: int) -> Inode:
     reject_whiteout_device(entry)
     node = Inode(_FILE_TYPES[entry.type])
     node.apply_metadata(entry)
@@ -248,7 +248,7 @@ def _create_inode(entry: TarEntry, place: int) -> Inode:
         node.mode, node.xattrs = stat.S_IFLNK | 0o777, None
         node.symlink_target, node.size = entry.link, len(os.fsencode(entry.link))
     elif entry.type == FILE:
-        node.size, node.start_block, node.segments = entry.size, place, entry.segments
+        node.size, node.start_block, node.segments = entry.size, block, entry.segments
     else:
         node.xattrs = None
         node.device = entry.minor & 0xFF | entry.major << 8 | (entry.minor & ~0xFF) << 12

@@ -33,22 +33,22 @@ class BatchedBodyReader:
         return self
 
     async def __anext__(self) -> bytes:
-        much = self._length is None or self._length - self._content.total_bytes > CHUNK_SIZE + _TLS_BUFFER_MARGIN
-        self._set_low_watermark(CHUNK_SIZE if much else 1)
+        batch = self._length is None or self._length - self._content.total_bytes > CHUNK_SIZE + _TLS_BUFFER_MARGIN
+        self._set_low_watermark(CHUNK_SIZE if batch else 1)
         timer = asyncio.get_running_loop().call_later(MAX_CHUNK_DELAY, self._set_low_watermark, 1)
         try:
-            piece = await self._content.readany()
+            chunk = await self._content.readany()
         finally:
             timer.cancel()
-        if not piece:
+        if not chunk:
             raise StopAsyncIteration
-        return piece
+        return chunk
 
-    def _set_low_watermark(self, least: int) -> None:
-        if self._socket is not None and least != self._low_watermark:
-            self._low_watermark = least
+    def _set_low_watermark(self, size: int) -> None:
+        if self._socket is not None and size != self._low_watermark:
+            self._low_watermark = size
             with suppress(OSError):  # already closed; the next read reports it
-                self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
+                self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
     def _on_eof(self) -> None:
         self._set_low_watermark(1)

@@ -27,9 +27,9 @@ class ActiveDownloads:
     @contextmanager
     def register(self, digest: str, size: int, *, public: bool) -> Iterator[PartialBlob]:
         """Register a download, readable by others until the block exits. The caller must hold the digest's lock."""
-        part = self._downloads[digest] = PartialBlob(self._layout.partial_blob(digest), digest, size, public=public)
+        blob = self._downloads[digest] = PartialBlob(self._layout.partial_blob(digest), digest, size, public=public)
         try:
-            yield part
+            yield blob
         finally:
             del self._downloads[digest]
-            part.close()
+            blob.close()

@@ -23,7 +23,7 @@ class BlobInventory:
         return await asyncio.to_thread(self._scan)
 
     def _scan(self) -> dict[bytes, bool]:
-        found = list[tuple[float, str, bool]]()
+        blobs = list[tuple[float, str, bool]]()
         with os.scandir(self._blob_dir) as entries:
             for entry in entries:
                 if len(entry.name) != 64:  # a temporary file
@@ -32,13 +32,13 @@ class BlobInventory:
                     status = entry.stat(follow_symlinks=False)
                 except FileNotFoundError:
                     continue
-                found.append((status.st_mtime, entry.name, bool(status.st_mode & stat.S_IROTH)))
-        found.sort(reverse=True)
-        return {bytes.fromhex(name): public for _, name, public in found[:MAX_REPORTED_BLOBS]}
+                blobs.append((status.st_mtime, entry.name, bool(status.st_mode & stat.S_IROTH)))
+        blobs.sort(reverse=True)
+        return {bytes.fromhex(name): public for _, name, public in blobs[:MAX_REPORTED_BLOBS]}
 
     def downloading(self) -> list[IncomingBlob]:
-        parts = self._downloads.partial_blobs()
+        blobs = self._downloads.partial_blobs()
         return [
-            IncomingBlob(bytes.fromhex(part.digest.removeprefix("sha256:")), part.public, part.from_upstream)
-            for part in parts
+            IncomingBlob(bytes.fromhex(blob.digest.removeprefix("sha256:")), blob.public, blob.from_upstream)
+            for blob in blobs
         ]

@@ -62,9 +62,9 @@ class BlobLocator:
     def receive(self, message: wire.BlobSourceReply | wire.Recount | wire.MembershipUpdate) -> None:
         match message:
             case wire.BlobSourceReply():
-                waiting = self._pending_requests.get(message.id)
-                if waiting is not None and not waiting.done():
-                    waiting.set_result(message)
+                future = self._pending_requests.get(message.id)
+                if future is not None and not future.done():
+                    future.set_result(message)
             case wire.Recount():
                 self._needs_full_report = True
                 self._changed.set()
@@ -94,7 +94,7 @@ class BlobLocator:
         joins: bool = True,
     ) -> wire.BlobSourceReply:
         """Request a source for a blob. Raises Unavailable if no manager responds."""
-        question = wire.BlobSourceRequest(
+        request = wire.BlobSourceRequest(
             id=object_id(),
             digest=raw_digest(digest),
             proved=proved,
@@ -107,20 +107,20 @@ class BlobLocator:
             async with asyncio.timeout(RESPONSE_TIMEOUT):
                 while True:
                     with suppress(ConnectionError):
-                        return await self._request(await self._wait_for_session(), question)
+                        return await self._request(await self._wait_for_session(), request)
                     await asyncio.sleep(REPORT_DEBOUNCE)  # the session closed; retry on the next one
         except TimeoutError:
             raise Unavailable("the manager does not answer which node has the blob") from None
 
-    async def _request(self, send: Send, question: wire.BlobSourceRequest) -> wire.BlobSourceReply:
+    async def _request(self, send: Send, request: wire.BlobSourceRequest) -> wire.BlobSourceReply:
         """Send a request and wait for its reply. Raises ConnectionError if the session closes first."""
-        waiting: asyncio.Future[wire.BlobSourceReply] = asyncio.get_running_loop().create_future()
-        self._pending_requests[question.id] = waiting
+        future: asyncio.Future[wire.BlobSourceReply] = asyncio.get_running_loop().create_future()
+        self._pending_requests[request.id] = future
         try:
-            await send(question)
-            return await waiting
+            await send(request)
+            return await future
         finally:
-            del self._pending_requests[question.id]
+            del self._pending_requests[request.id]
 
     async def serve(self, send: Send) -> None:
         """Report the node's blobs for the duration of a session."""
@@ -139,26 +139,26 @@ class BlobLocator:
         finally:
             self._send = None
             self._disconnected_at = asyncio.get_running_loop().time()
-            for waiting in self._pending_requests.values():
-                if not waiting.done():
-                    waiting.set_exception(ConnectionResetError("the session has ended"))
+            for future in self._pending_requests.values():
+                if not future.done():
+                    future.set_exception(ConnectionResetError("the session has ended"))
 
     async def _send_report(self, send: Send) -> None:
         self._changed.clear()
         if self._needs_full_report:
             self._reported, self._needs_full_report = {}, False
-        now = await self._inventory.scan()
-        gained = [digest for digest, public in now.items() if self._reported.get(digest) != public]
+        held = await self._inventory.scan()
+        gained = [digest for digest, public in held.items() if self._reported.get(digest) != public]
         receiving = self._inventory.downloading()
-        again = {arriving.digest for arriving in receiving}  # reporting these as lost would deregister the downloads
-        lost = [*self._abandoned, *(digest for digest in self._reported if digest not in now and digest not in again)]
+        active = {blob.digest for blob in receiving}  # reporting these as lost would deregister the downloads
+        lost = [*self._abandoned, *(digest for digest in self._reported if digest not in held and digest not in active)]
         self._abandoned.clear()
-        self._reported = now
+        self._reported = held
         for digests in _batches(lost):
             await send(wire.Holds(lost=digests))
         for digests in _batches(gained):
-            public = [digest for digest in digests if now[digest]]
-            await send(wire.Holds(public=public, private=[digest for digest in digests if not now[digest]]))
+            public = [digest for digest in digests if held[digest]]
+            await send(wire.Holds(public=public, private=[digest for digest in digests if not held[digest]]))
         if receiving:
             await send(wire.Holds(receiving=receiving[:MAX_DIGESTS_PER_MESSAGE]))
 
@@ -169,5 +169,5 @@ def raw_digest(digest: str) -> bytes:
 
 
 def _batches(digests: list[bytes]) -> Iterator[list[bytes]]:
-    for at in range(0, len(digests), MAX_DIGESTS_PER_MESSAGE):
-        yield digests[at : at + MAX_DIGESTS_PER_MESSAGE]
+    for start in range(0, len(digests), MAX_DIGESTS_PER_MESSAGE):
+        yield digests[start : start + MAX_DIGESTS_PER_MESSAGE]

@@ -46,7 +46,7 @@ class BlobSource(Protocol):
     """Supplies the bytes of one blob."""
 
     def open(self, offset: int) -> AbstractAsyncContextManager[BlobStream]:
-        """Open a stream that starts at or before `offset`. Raises CONNECTION_ERRORS, Refusal and ShoalError."""
+        """Open a stream that starts at or before `offset`. Raises CONNECTION_ERRORS, RegistryError and ShoalError."""
 
     async def handle_failure(self, error: Exception, *, progressed: bool) -> bool:
         """Handle a failed stream: return when it should be retried, or raise.
@@ -97,20 +97,20 @@ class PartialBlob:
 
     async def size_updates(self) -> AsyncIterator[bytes]:
         """Yield lines with the byte count so far until the download is complete, for the child process that extracts the file."""
-        told = -1
-        while told < self.size:
-            if self.bytes_done >= min(told + (_SIZE_UPDATE_STEP if told > 0 else 1), self.size):
-                told = self.bytes_done
-                yield b"%d\n" % told
+        reported = -1
+        while reported < self.size:
+            if self.bytes_done >= min(reported + (_SIZE_UPDATE_STEP if reported > 0 else 1), self.size):
+                reported = self.bytes_done
+                yield b"%d\n" % reported
             else:
                 await self._wait_for_change()
 
     async def read_from(self, start: int) -> AsyncGenerator[bytes, None]:
         """Yield the bytes from `start` as they arrive. Raises ConnectionAbortedError if the download is abandoned."""
-        file, life, position = os.dup(self._file), self._generation, start
+        file, generation, position = os.dup(self._file), self._generation, start
         try:
             while position < self.size:
-                if life != self._generation:
+                if generation != self._generation:
                     raise ConnectionAbortedError(f"blob {self.digest} does not arrive here")
                 if position >= self.bytes_done:
                     await self._wait_for_change()
@@ -133,17 +133,17 @@ class PartialBlob:
         self._changed.clear()
         await self._changed.wait()
 
-    async def fetch(self, supply: BlobSource, told: ProgressCallback = lambda done: None) -> None:
-        """Download the remaining bytes, calling `told` with the running total. Raises the source's final error, or NoSpace."""
+    async def fetch(self, source: BlobSource, on_progress: ProgressCallback = lambda done: None) -> None:
+        """Download the remaining bytes, calling `on_progress` with the running total. Raises the source's final error, or NoSpace."""
         self.started = True
         while self.bytes_done < self.size:
             before = self.bytes_done
             try:
-                async with supply.open(self.bytes_done) as stream:
+                async with source.open(self.bytes_done) as stream:
                     self.from_upstream = stream.upstream
                     if stream.start > self.bytes_done:
                         raise aiohttp.ClientPayloadError("the answer leaves a gap in the blob")
-                    await self._write_all(stream.chunks, self.bytes_done - stream.start, told)
+                    await self._write_all(stream.chunks, self.bytes_done - stream.start, on_progress)
                 if self.bytes_done < self.size:
                     raise aiohttp.ClientPayloadError("the answer is shorter than the blob")
             except NoSpace:
@@ -152,19 +152,19 @@ class PartialBlob:
                 self.from_upstream = False
                 if self.bytes_done >= self.size:
                     return
-                if await supply.handle_failure(error, progressed=self.bytes_done > before):
+                if await source.handle_failure(error, progressed=self.bytes_done > before):
                     self.abort_readers()
 
-    async def _write_all(self, chunks: AsyncIterator[bytes], skip: int, told: ProgressCallback) -> None:
+    async def _write_all(self, chunks: AsyncIterator[bytes], skip: int, on_progress: ProgressCallback) -> None:
         """Write the chunks, dropping the first `skip` bytes."""
         async for chunk in chunks:
             dropped = min(skip, len(chunk))
             skip -= dropped
-            await self._write(chunk[dropped:], told)
+            await self._write(chunk[dropped:], on_progress)
             if self.bytes_done >= self.size:
                 return
 
-    async def _write(self, data: bytes, told: ProgressCallback) -> None:
+    async def _write(self, data: bytes, on_progress: ProgressCallback) -> None:
         data = data[: self.size - self.bytes_done]
         if not data:
             return
@@ -172,25 +172,25 @@ class PartialBlob:
             await run_in_thread_shielded(_write_at, self._file, data, self.bytes_done)
         self.bytes_done, self._last_chunk = self.bytes_done + len(data), data
         self._changed.set()
-        told(self.bytes_done)
+        on_progress(self.bytes_done)
 
 
 async def run_in_thread_shielded(work: Callable[..., T], *arguments: Any) -> T:
     """Run `work` in a thread and wait for it even if canceled, so that its file descriptor is not closed and reused while in use."""
-    running = asyncio.get_running_loop().run_in_executor(None, work, *arguments)
+    future = asyncio.get_running_loop().run_in_executor(None, work, *arguments)
     try:
-        return await asyncio.shield(running)
+        return await asyncio.shield(future)
     except asyncio.CancelledError:
-        await asyncio.wait([running])
+        await asyncio.wait([future])
         raise
 
 
 def _file_digest(file: int) -> str:
-    found, position = hashlib.sha256(), 0
+    digest, position = hashlib.sha256(), 0
     while data := os.pread(file, _READ_SIZE, position):
-        found.update(data)
+        digest.update(data)
         position += len(data)
-    return "sha256:" + found.hexdigest()
+    return "sha256:" + digest.hexdigest()
 
 
 def _write_at(file: int, data: bytes, offset: int) -> None:

@@ -39,30 +39,32 @@ class PeerClient(LazySessionPool):
         self, source: BlobSourceReply, digest: str, offset: int
     ) -> AsyncIterator[tuple[BlobStream, bool]]:
         """Yield the blob's stream from `offset`, and whether the peer claims to have all of it. Call inside `use()`."""
-        async with asyncio.timeout(RESPONSE_TIMEOUT) as limit:
+        async with asyncio.timeout(RESPONSE_TIMEOUT) as timeout:
             headers = {GRANT_HEADER: source.grant, "Range": f"bytes={offset}-"}
-            async with self._request_blob("GET", source, digest, headers) as answer:
-                if answer.status != 206:
-                    raise Unavailable(f"node {source.node_id} does not give the blob {digest}: status {answer.status}")
-                limit.reschedule(None)
-                whole = answer.headers.get(STATE_HEADER) == STATE_COMPLETE
-                yield BlobStream(offset, self._read_chunks(answer, source, digest, offset)), whole
+            async with self._request_blob("GET", source, digest, headers) as response:
+                if response.status != 206:
+                    raise Unavailable(
+                        f"node {source.node_id} does not give the blob {digest}: status {response.status}"
+                    )
+                timeout.reschedule(None)
+                complete = response.headers.get(STATE_HEADER) == STATE_COMPLETE
+                yield BlobStream(offset, self._read_chunks(response, source, digest, offset)), complete
 
     async def blob_progress(self, source: BlobSourceReply, digest: str) -> tuple[int, int]:
         """Return (bytes the peer has, total size). Raises Unavailable if the peer does not have the blob."""
         async with (
             asyncio.timeout(RESPONSE_TIMEOUT),
-            self._request_blob("HEAD", source, digest, {GRANT_HEADER: source.grant}) as answer,
+            self._request_blob("HEAD", source, digest, {GRANT_HEADER: source.grant}) as response,
         ):
-            if answer.status != 200:
-                raise Unavailable(f"node {source.node_id} does not have the blob {digest}: status {answer.status}")
-            return int(answer.headers[DONE_HEADER]), int(answer.headers["Content-Length"])
+            if response.status != 200:
+                raise Unavailable(f"node {source.node_id} does not have the blob {digest}: status {response.status}")
+            return int(response.headers[DONE_HEADER]), int(response.headers["Content-Length"])
 
     async def _read_chunks(
-        self, answer: aiohttp.ClientResponse, source: BlobSourceReply, digest: str, position: int
+        self, response: aiohttp.ClientResponse, source: BlobSourceReply, digest: str, position: int
     ) -> AsyncIterator[bytes]:
         """Yield the body. A stall is tolerated while the peer itself is waiting for data; otherwise raise TimeoutError or Unavailable."""
-        body, behind = BatchedBodyReader(answer), False
+        body, behind = BatchedBodyReader(response), False
         while True:
             try:
                 async with asyncio.timeout(STALL_TIMEOUT):
@@ -97,13 +99,13 @@ class PeerClient(LazySessionPool):
         """Send a request and yield its response if it succeeded. Raises the peer's error, or Unavailable."""
         if not address:
             raise Unavailable("it takes no connections from other nodes")
-        async with self.request(method, address, path, **options) as answer:
-            if answer.status >= 400:
-                message = _error_message(await answer.read())
+        async with self.request(method, address, path, **options) as response:
+            if response.status >= 400:
+                message = _error_message(await response.read())
                 if message == NOT_FOUND_MESSAGE:
                     raise Unavailable("it is of an earlier release: upgrade it first")
-                raise error_from_status(answer.status, message)
-            yield answer
+                raise error_from_status(response.status, message)
+            yield response
 
 
 def _error_message(body: bytes) -> str:

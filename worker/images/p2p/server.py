@@ -100,9 +100,9 @@ class PeerServer:
         runner = http.create_runner(app, shutdown_timeout=0.5, handler_cancellation=True)
         await runner.setup()
         try:
-            at = _bind_socket(host, port)
-            async with serve_tls(runner, at, tls.server):
-                yield int(at.getsockname()[1])
+            listener = _bind_socket(host, port)
+            async with serve_tls(runner, listener, tls.server):
+                yield int(listener.getsockname()[1])
         finally:
             await http.shutdown_server(runner)
 
@@ -110,22 +110,22 @@ class PeerServer:
         digest = request.match_info["digest"]
         if not _DIGEST.fullmatch(digest):
             raise InvalidArgument(f"{digest!r} is no sha256 digest")
-        asker, proved = self._authorize_blob(request, digest)
-        offer = self._availability(digest)
-        if not (offer.public or proved):
+        node_id, authorized = self._authorize_blob(request, digest)
+        blob = self._availability(digest)
+        if not (blob.public or authorized):
             raise Forbidden(f"blob {digest} is private: this node must first prove to its registry that it may have it")
-        headers = {STATE_HEADER: STATE_COMPLETE if offer.whole else STATE_DOWNLOADING, DONE_HEADER: str(offer.done)}
+        headers = {STATE_HEADER: STATE_COMPLETE if blob.whole else STATE_DOWNLOADING, DONE_HEADER: str(blob.done)}
         if request.method == "HEAD":
-            return web.Response(headers={**headers, "Content-Length": str(offer.size)})
-        start = _range_start(request, offer.size)
-        headers["Content-Range"] = f"bytes {start}-{offer.size - 1}/{offer.size}"
+            return web.Response(headers={**headers, "Content-Length": str(blob.size)})
+        start = _range_start(request, blob.size)
+        headers["Content-Range"] = f"bytes {start}-{blob.size - 1}/{blob.size}"
         response = web.StreamResponse(status=206, headers=headers)
-        response.content_length = offer.size - start
+        response.content_length = blob.size - start
         if self._active_streams >= MAX_CONCURRENT_STREAMS:
             raise Unavailable(f"this node serves {MAX_CONCURRENT_STREAMS} blobs already: ask another one")
         self._active_streams += 1
         try:
-            with self._track_request(request, asker):
+            with self._track_request(request, node_id):
                 await self._send_blob(request, response, digest, start)
         finally:
             self._active_streams -= 1
@@ -142,22 +142,22 @@ class PeerServer:
         with self._track_request(request, peer.node_id):
             return await self._container_handler(request)
 
-    async def _serve_route(self, answer: PeerHandler, request: web.Request) -> web.StreamResponse:
+    async def _serve_route(self, handler: PeerHandler, request: web.Request) -> web.StreamResponse:
         peer = self._authenticate_peer(request)
         with self._track_request(request, peer.node_id):
-            return await answer(request, peer)
+            return await handler(request, peer)
 
     async def _send_blob(self, request: web.Request, response: web.StreamResponse, digest: str, start: int) -> None:
-        part = self._downloads.get(digest)
+        download = self._downloads.get(digest)
         self._blobs.touch(digest)
-        chunks = part.read_from(start) if part is not None else read_file_from(self._blobs.path(digest), start)
+        chunks = download.read_from(start) if download is not None else read_file_from(self._blobs.path(digest), start)
         await response.prepare(request)
         try:
             async with aclosing(chunks):
                 async for chunk in chunks:
                     view = memoryview(chunk)
-                    for at in range(0, len(view), SEND_CHUNK_SIZE):
-                        await response.write(view[at : at + SEND_CHUNK_SIZE])
+                    for offset in range(0, len(view), SEND_CHUNK_SIZE):
+                        await response.write(view[offset : offset + SEND_CHUNK_SIZE])
         except ConnectionAbortedError:  # the download was abandoned
             if request.transport is not None:
                 request.transport.abort()
@@ -177,18 +177,20 @@ class PeerServer:
         """Check the grant, and return the caller's node id and whether it may fetch private content. Raises Unauthorized and Forbidden."""
         peer = self._authenticate_peer(request)
         grant = request.headers.get(GRANT_HEADER, "")
-        proved = grants.verify_grant(self._locator.grant_key, grant, peer.node_id, raw_digest(digest), now=time.time())
-        if proved is None:
+        authorized = grants.verify_grant(
+            self._locator.grant_key, grant, peer.node_id, raw_digest(digest), now=time.time()
+        )
+        if authorized is None:
             raise Forbidden(
                 f"no manager has allowed node {peer.node_id} to have the blob {digest}", ("node", peer.node_id)
             )
-        return peer.node_id, proved
+        return peer.node_id, authorized
 
     def _availability(self, digest: str) -> BlobAvailability:
-        part = self._downloads.get(digest)
+        download = self._downloads.get(digest)
         # Do not offer a download that is still queued: two nodes could deadlock, each holding the slot that the other needs.
-        if part is not None and part.started:
-            return BlobAvailability(part.size, part.bytes_done, part.public, whole=False)
+        if download is not None and download.started:
+            return BlobAvailability(download.size, download.bytes_done, download.public, whole=False)
         try:
             size = self._blobs.path(digest).stat().st_size
         except FileNotFoundError:
@@ -196,8 +198,8 @@ class PeerServer:
         return BlobAvailability(size, size, self._blobs.is_public(digest), whole=True)
 
     @contextmanager
-    def _track_request(self, request: web.Request, asker: str) -> Iterator[None]:
-        self._open_requests[id(request)] = request, asker
+    def _track_request(self, request: web.Request, node_id: str) -> Iterator[None]:
+        self._open_requests[id(request)] = request, node_id
         try:
             yield
         finally:
@@ -205,8 +207,8 @@ class PeerServer:
 
     def _disconnect_removed(self, removed: frozenset[str]) -> None:
         """Abort the open requests of nodes that were removed from the cluster."""
-        for request, asker in self._open_requests.values():
-            if asker in removed and request.transport is not None:
+        for request, node_id in self._open_requests.values():
+            if node_id in removed and request.transport is not None:
                 request.transport.abort()
 
 
@@ -236,7 +238,7 @@ def _bind_socket(host: str, port: int) -> socket:
 def _range_start(request: web.Request, size: int) -> int:
     """Return the start offset from the Range header. Raises InvalidArgument."""
     text = request.headers.get("Range", "bytes=0-")
-    found = _RANGE.fullmatch(text)
-    if found is None or int(found[1]) > size:
+    match = _RANGE.fullmatch(text)
+    if match is None or int(match[1]) > size:
         raise InvalidArgument(f"the range {text!r} cannot be given of {size} bytes: only bytes=N- can")
-    return int(found[1])
+    return int(match[1])

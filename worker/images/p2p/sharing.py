@@ -55,29 +55,29 @@ class BlobSharing:
         """Return whether this node serves peers and can query a manager for blob sources."""
         return bool(self.address) and self.locator.connected
 
-    def blob_source(self, want: BlobRequest, upstream: Upstream | None = None) -> ClusterBlobSource:
+    def blob_source(self, request: BlobRequest, upstream: Upstream | None = None) -> ClusterBlobSource:
         """Return a source for a blob. Use it inside `peers.use()`."""
-        return ClusterBlobSource(want, self.locator, self.peers, self._quarantine, upstream)
+        return ClusterBlobSource(request, self.locator, self.peers, self._quarantine, upstream)
 
     async def ensure_blob(
-        self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
+        self, pins: PinSet, request: BlobRequest, size: int | None = None, upstream: Upstream | None = None
     ) -> Path:
-        """Return the path of a verified blob, pinned in `hold`, fetching it if necessary.
+        """Return the path of a verified blob, pinned in `pins`, fetching it if necessary.
 
         If `size` is unknown, only nodes with the complete blob are queried for it. Raises NotFound if neither a node nor
         `upstream` has it.
         """
-        hold.add(want.digest)
-        path = self._components.blobs.path(want.digest)
-        async with self.downloads.locks[want.digest], self.peers.use():
-            if want.digest not in self._components.blobs:
-                size = await self._query_size(want) if size is None else size
-                await self._fetch(hold, want, size, self.blob_source(want, upstream))
-        if want.public:
-            self._components.blobs.mark_public([want.digest])
-        if want.cached:
-            self._components.blobs.mark_cached(want.digest)
-        self._components.blobs.touch(want.digest)
+        pins.add(request.digest)
+        path = self._components.blobs.path(request.digest)
+        async with self.downloads.locks[request.digest], self.peers.use():
+            if request.digest not in self._components.blobs:
+                size = await self._query_size(request) if size is None else size
+                await self._fetch(pins, request, size, self.blob_source(request, upstream))
+        if request.public:
+            self._components.blobs.mark_public([request.digest])
+        if request.cached:
+            self._components.blobs.mark_cached(request.digest)
+        self._components.blobs.touch(request.digest)
         self.locator.schedule_report()
         return path
 
@@ -100,32 +100,32 @@ class BlobSharing:
         """Report new blobs to the managers without waiting for the next interval."""
         self.locator.schedule_report()
 
-    async def _fetch(self, hold: PinSet, want: BlobRequest, size: int, supply: ClusterBlobSource) -> None:
-        with self.downloads.register(want.digest, size, public=want.public) as part:
+    async def _fetch(self, pins: PinSet, request: BlobRequest, size: int, source: ClusterBlobSource) -> None:
+        with self.downloads.register(request.digest, size, public=request.public) as blob:
             while True:
                 try:
-                    await part.fetch(supply)
-                    if await part.matches_digest():
-                        await self._components.blobs.adopt(hold, part.path, want.digest)
+                    await blob.fetch(source)
+                    if await blob.matches_digest():
+                        await self._components.blobs.adopt(pins, blob.path, request.digest)
                         return
-                    if not (supply.record_mismatch() or part.resumed):
-                        part.path.unlink(missing_ok=True)
+                    if not (source.record_mismatch() or blob.resumed):
+                        blob.path.unlink(missing_ok=True)
                         raise DigestMismatch(
-                            f"blob verification failed for digest {want.digest}: the content is another"
+                            f"blob verification failed for digest {request.digest}: the content is another"
                         )
-                    part.restart()
+                    blob.restart()
                 except BaseException:
-                    self.locator.report_abandoned(want.digest)
+                    self.locator.report_abandoned(request.digest)
                     raise
 
-    async def _query_size(self, want: BlobRequest) -> int:
+    async def _query_size(self, request: BlobRequest) -> int:
         for _ in range(3):
-            source = await self.locator.find_source(want.digest, proved=want.proved, upstream=False, joins=False)
+            source = await self.locator.find_source(request.digest, proved=request.proved, upstream=False, joins=False)
             if not source.node_id:
                 break
             with suppress(ShoalError, *CONNECTION_ERRORS):
-                return (await self.peers.blob_progress(source, want.digest))[1]
-        raise NotFound(f"no other node can give the blob {want.digest}")
+                return (await self.peers.blob_progress(source, request.digest))[1]
+        raise NotFound(f"no other node can give the blob {request.digest}")
 
     def _ssl_context(self) -> ssl.SSLContext | None:
         tls = self._membership.tls if self._membership is not None else None
@@ -154,9 +154,9 @@ class BlobSharing:
         assert member is not None
         server = PeerServer(self._components.blobs, self.downloads, self.locator, containers, routes)
         while True:
-            moved = asyncio.ensure_future(member.wait_for_identity_switch())
+            switched = asyncio.ensure_future(member.wait_for_identity_switch())
             try:
-                await self._serve(server, member, moved)
+                await self._serve(server, member, switched)
             except OSError as error:
                 log.error("other nodes cannot fetch images from this one", error=str(error))
                 self._address_known.set()
@@ -164,17 +164,17 @@ class BlobSharing:
             finally:
                 self.address = ""
                 self._address_known.clear()
-                moved.cancel()
+                switched.cancel()
 
-    async def _serve(self, server: PeerServer, member: Membership, moved: asyncio.Future[object]) -> None:
+    async def _serve(self, server: PeerServer, member: Membership, switched: asyncio.Future[object]) -> None:
         tls, identity = member.tls, member.identity
         if tls is None or member.is_standalone:
             self._address_known.set()
-            await moved
+            await switched
             return
         host, _ = split_host_port(identity.advertise)
         async with server.serve(host, self._settings.peers_port, tls, identity.cluster_id) as port:
             self.address = join_host_port(host, port)
             self._address_known.set()
             log.info("serving blobs to other nodes", address=self.address)
-            await moved
+            await switched

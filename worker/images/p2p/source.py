@@ -95,8 +95,8 @@ class ClusterBlobSource:
         if self._source is None:
             self._source = await self._choose_source()
         if self._source.node_id:
-            async with self._peers.open_blob(self._source, self._request.digest, offset) as (stream, whole):
-                self._contributors[self._source.node_id] = whole
+            async with self._peers.open_blob(self._source, self._request.digest, offset) as (stream, complete):
+                self._contributors[self._source.node_id] = complete
                 yield stream
         else:
             assert self._upstream is not None
@@ -131,16 +131,16 @@ class ClusterBlobSource:
         Only nodes that claimed the complete blob are quarantined. A node that was relaying its own download may have received bad
         data itself.
         """
-        guilty = [node for node, whole in self._contributors.items() if whole]
-        for node in guilty:
+        corrupt = [node for node, complete in self._contributors.items() if complete]
+        for node in corrupt:
             log.warning("a node gave wrong bytes for a blob", digest=self._request.digest, peer=node)
             self._quarantine.add(node)
         self._mismatch_count += 1
-        suspects = bool(self._contributors)
+        used_peers = bool(self._contributors)
         self._excluded_nodes += self._contributors
         self._contributors.clear()
         self._source = None
-        return suspects
+        return used_peers
 
     async def _choose_source(self) -> BlobSourceReply:
         source = await self._query_managers()
@@ -151,16 +151,16 @@ class ClusterBlobSource:
         raise NotFound(f"no other node can give the blob {self._request.digest}")
 
     async def _query_managers(self) -> BlobSourceReply:
-        want = self._request
+        request = self._request
         if len(self._excluded_nodes) < MAX_FAILED_PEERS and self._mismatch_count < MAX_DIGEST_MISMATCHES:
             try:
                 return await self._locator.find_source(
-                    want.digest,
-                    proved=want.proved,
-                    public=want.public,
+                    request.digest,
+                    proved=request.proved,
+                    public=request.public,
                     avoid={*self._excluded_nodes, *self._quarantine.nodes()},
                     upstream=self._can_use_upstream,
-                    joins=want.joins,
+                    joins=request.joins,
                 )
             except Unavailable:
                 pass

@@ -47,11 +47,11 @@ class RegistryAuthenticator:
     @web.middleware
     async def authenticate(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
         """Authenticate the request. Raises RegistryError for invalid credentials, and Unavailable."""
-        given = request.headers.get("Authorization", "")
-        name, password = _parse_basic_auth(given) or ("", "")
+        header = request.headers.get("Authorization", "")
+        name, password = _parse_basic_auth(header) or ("", "")
         if self._users is not None and is_token(password):
             return await self._serve_user(self._users, name, password, request, handler)
-        if not await self._is_valid_header(given):
+        if not await self._is_valid_header(header):
             raise _unauthorized_error("an account of this registry is needed here: docker login")
         request[CALLER_KEY] = Caller(name, address=request.remote or "")
         return await handler(request)
@@ -60,13 +60,13 @@ class RegistryAuthenticator:
         self, users: UserAuthenticator, name: str, token: str, request: web.Request, handler: http.Handler
     ) -> web.StreamResponse:
         try:
-            shown = await authenticate_user(users, name, token)
+            auth = await authenticate_user(users, name, token)
         except Unauthorized as error:
             raise _unauthorized_error(error.message) from None
-        asker = Caller(name, shown.user.role, shown.user.stacks, request.remote or "")
-        check_repository_access(asker, request)
-        request[CALLER_KEY] = asker
-        with users.track_connection(shown, request.transport):
+        caller = Caller(name, auth.user.role, auth.user.stacks, request.remote or "")
+        check_repository_access(caller, request)
+        request[CALLER_KEY] = caller
+        with users.track_connection(auth, request.transport):
             return await handler(request)
 
     async def _is_valid_header(self, header: str) -> bool:
@@ -74,12 +74,15 @@ class RegistryAuthenticator:
         key = hashlib.blake2b(header.encode(), key=self._salt).digest()
         if self._auth_cache.get(key, 0.0) > time.monotonic():
             return True
-        account = _parse_basic_auth(header)
-        if account is None:
+        credentials = _parse_basic_auth(header)
+        if credentials is None:
             return False
-        name, password = account
-        kept = self._hashes.get(name, _UNKNOWN_USER_HASH)
-        if not hmac.compare_digest(await asyncio.to_thread(crypt, password, kept), kept) or name not in self._hashes:
+        name, password = credentials
+        hashed = self._hashes.get(name, _UNKNOWN_USER_HASH)
+        if (
+            not hmac.compare_digest(await asyncio.to_thread(crypt, password, hashed), hashed)
+            or name not in self._hashes
+        ):
             return False
         self._auth_cache = {k: until for k, until in self._auth_cache.items() if until > time.monotonic()}
         self._auth_cache[key] = time.monotonic() + _AUTH_CACHE_TTL
@@ -89,20 +92,20 @@ class RegistryAuthenticator:
         if self._file is None:
             return
         try:
-            changed = self._file.stat().st_mtime
-            if changed != self._loaded_mtime:
+            mtime = self._file.stat().st_mtime
+            if mtime != self._loaded_mtime:
                 lines = (line.strip().partition(":") for _, line in settings_lines(read_text(self._file)))
-                self._hashes = {name: kept for name, colon, kept in lines if colon}
-                self._loaded_mtime, self._auth_cache = changed, {}
+                self._hashes = {name: hashed for name, colon, hashed in lines if colon}
+                self._loaded_mtime, self._auth_cache = mtime, {}
         except OSError as error:
             raise Unavailable(f"the registry's accounts in {self._file} cannot be read: {error.strerror}") from None
         except ValueError as error:
             raise Unavailable(f"the registry's accounts in {self._file} cannot be read: {error}") from None
 
 
-def _unauthorized_error(sentence: str) -> RegistryError:
+def _unauthorized_error(message: str) -> RegistryError:
     challenge = {"WWW-Authenticate": 'Basic realm="registry", charset="UTF-8"'}
-    return RegistryError("UNAUTHORIZED", sentence, headers=challenge)
+    return RegistryError("UNAUTHORIZED", message, headers=challenge)
 
 
 def _parse_basic_auth(header: str) -> tuple[str, str] | None:
@@ -114,13 +117,13 @@ def _parse_basic_auth(header: str) -> tuple[str, str] | None:
     return (name, password) if kind.lower() == "basic" and colon else None
 
 
-def crypt(password: str, kept: str) -> str:
-    """Hash a password with crypt(3), using the method and salt of the stored hash `kept`. Return "*" if that is invalid. Blocking."""
-    if not kept.startswith("$"):
+def crypt(password: str, hashed: str) -> str:
+    """Hash a password with crypt(3), using the method and salt of the stored hash `hashed`. Return "*" if that is invalid. Blocking."""
+    if not hashed.startswith("$"):
         return "*"  # DES crypt would accept any text as a salt
     scratch = ctypes.create_string_buffer(_CRYPT_DATA_SIZE)
-    found = _libcrypt().crypt_r(password.encode(), kept.encode(), scratch)
-    return found.decode() if found and not found.startswith(b"*") else "*"
+    result = _libcrypt().crypt_r(password.encode(), hashed.encode(), scratch)
+    return result.decode() if result and not result.startswith(b"*") else "*"
 
 
 @cache
@@ -133,28 +136,28 @@ def _libcrypt() -> ctypes.CDLL:
 
 async def authenticate_user(users: UserAuthenticator, name: str, token: str) -> AuthenticatedUser:
     """Authenticate a cluster user by name and token. Raises Unauthorized and Unavailable."""
-    shown = await users.authenticate_token(token)
-    if shown.user.name != name:
+    auth = await users.authenticate_token(token)
+    if auth.user.name != name:
         raise Unauthorized(f"this token is not that of user {name}")
-    return shown
+    return auth
 
 
-def check_repository_access(asker: Caller, request: web.Request) -> None:
+def check_repository_access(caller: Caller, request: web.Request) -> None:
     """Raise RegistryError unless the caller's role permits the request.
 
     If a repository's name matches two stacks, the managers determine its owner (manager/state/scoped_view.py).
     """
     repository = request.match_info.get("name", "")
-    if asker.role == ADMIN or (asker.role == VIEW and request.method in ("GET", "HEAD")):
+    if caller.role == ADMIN or (caller.role == VIEW and request.method in ("GET", "HEAD")):
         return
-    if asker.role == DEPLOY and (not repository or belongs_to_stacks(repository, asker.stacks)):
+    if caller.role == DEPLOY and (not repository or belongs_to_stacks(repository, caller.stacks)):
         return
-    rights = {
-        DEPLOY: f"its stacks' repositories only: STACK, STACK/NAME and STACK-NAME of {', '.join(asker.stacks)}",
+    permissions = {
+        DEPLOY: f"its stacks' repositories only: STACK, STACK/NAME and STACK-NAME of {', '.join(caller.stacks)}",
         VIEW: "pulling only",
     }
-    may = rights.get(asker.role, "nothing in the registry")
-    raise RegistryError("DENIED", f"user {asker.name} has the role {asker.role}, which is for {may}")
+    allowed = permissions.get(caller.role, "nothing in the registry")
+    raise RegistryError("DENIED", f"user {caller.name} has the role {caller.role}, which is for {allowed}")
 
 
 def belongs_to_stacks(repository: str, stacks: Collection[str]) -> bool:

@@ -26,9 +26,9 @@ class PeerBlobs(Protocol):
     """Provides access to the blobs on other nodes. Implemented in worker/images/p2p."""
 
     async def ensure_blob(
-        self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
+        self, pins: PinSet, request: BlobRequest, size: int | None = None, upstream: Upstream | None = None
     ) -> Path:
-        """Fetch a blob from peers or `upstream` into the store, verified, synced and pinned in `hold`.
+        """Fetch a blob from peers or `upstream` into the store, verified, synced and pinned in `pins`.
 
         Raises NotFound if no source has it.
         """

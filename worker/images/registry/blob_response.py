@@ -21,26 +21,26 @@ _SEND_BUFFER_SIZE = 4 << 20  # bytes; large, so loopback clients need fewer loop
 async def send_file(request: web.Request, path: Path, tag: str, headers: Mapping[str, str]) -> web.StreamResponse:
     """Send a file. `tag` is its immutable ETag. Raises FileNotFoundError."""
     with path.open("rb") as file:
-        response, part = _build_response(request, os.fstat(file.fileno()).st_size, tag, headers)
-        if part and request.method != "HEAD":
+        response, span = _build_response(request, os.fstat(file.fileno()).st_size, tag, headers)
+        if span and request.method != "HEAD":
             await response.prepare(request)
-            await _send_range(request, response, file.fileno(), part.start, part.stop)
+            await _send_range(request, response, file.fileno(), span.start, span.stop)
             await response.write_eof()
         return response
 
 
 async def send_download(
-    request: web.Request, arrival: DownloadReader, size: int, tag: str, headers: Mapping[str, str]
+    request: web.Request, download: DownloadReader, size: int, tag: str, headers: Mapping[str, str]
 ) -> web.StreamResponse:
     """Send a blob that is still downloading. The final chunk is sent only after the blob has been verified."""
-    response, part = _build_response(request, size, tag, headers)
-    if part and request.method != "HEAD":
-        async with aclosing(arrival.read_range(part)) as pieces:
-            first = await anext(pieces)  # an error before the first chunk can still set the status
+    response, span = _build_response(request, size, tag, headers)
+    if span and request.method != "HEAD":
+        async with aclosing(download.read_range(span)) as chunks:
+            first = await anext(chunks)  # an error before the first chunk can still set the status
             await response.prepare(request)
             await response.write(first)
-            async for piece in pieces:
-                await response.write(piece)
+            async for chunk in chunks:
+                await response.write(chunk)
         await response.write_eof()
     return response
 
@@ -52,21 +52,21 @@ def _build_response(
     headers = {**headers, "ETag": f'"{tag}"', "Accept-Ranges": "bytes"}
     if is_not_modified(request, tag):
         return web.Response(status=304, headers={"ETag": f'"{tag}"'}), range(0)
-    part = _requested_range(request, size, tag)
-    if part is None:
+    span = _requested_range(request, size, tag)
+    if span is None:
         return web.Response(status=416, headers={"Content-Range": f"bytes */{size}"}), range(0)
     status = 200
     if _should_honor_range(request, tag):
-        status, headers["Content-Range"] = 206, f"bytes {part.start}-{part.stop - 1}/{size}"
-    headers["Content-Length"] = str(len(part))
-    if not part or request.method == "HEAD":
+        status, headers["Content-Range"] = 206, f"bytes {span.start}-{span.stop - 1}/{size}"
+    headers["Content-Length"] = str(len(span))
+    if not span or request.method == "HEAD":
         return web.Response(status=status, headers=headers), range(0)
-    return web.StreamResponse(status=status, headers=headers), part
+    return web.StreamResponse(status=status, headers=headers), span
 
 
 def is_not_modified(request: web.Request, tag: str) -> bool:
     """Return whether If-None-Match shows that the client already has this content."""
-    return any(known.value in (tag, "*") for known in request.if_none_match or ())
+    return any(etag.value in (tag, "*") for etag in request.if_none_match or ())
 
 
 def _should_honor_range(request: web.Request, tag: str) -> bool:
@@ -81,29 +81,29 @@ def _requested_range(request: web.Request, size: int, tag: str) -> range | None:
     if not _should_honor_range(request, tag):
         return range(size)
     try:
-        asked = request.http_range
+        span = request.http_range
     except ValueError:
         return None
-    if asked.start is None:
+    if span.start is None:
         return range(size)
-    begin = max(size + asked.start, 0) if asked.start < 0 else asked.start
-    end = min(size if asked.stop is None else asked.stop, size)
-    return range(begin, end) if begin < end else None
+    start = max(size + span.start, 0) if span.start < 0 else span.start
+    end = min(size if span.stop is None else span.stop, size)
+    return range(start, end) if start < end else None
 
 
-async def _send_range(request: web.Request, response: web.StreamResponse, file: int, begin: int, end: int) -> None:
+async def _send_range(request: web.Request, response: web.StreamResponse, file: int, start: int, end: int) -> None:
     transport = request.transport
     if transport is None:
         raise ConnectionResetError("the client went away")
     if transport.get_extra_info("ssl_object") is None:
         transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER_SIZE)
         with os.fdopen(os.dup(file), "rb") as source:
-            await asyncio.get_running_loop().sendfile(transport, source, begin, end - begin)
+            await asyncio.get_running_loop().sendfile(transport, source, start, end - start)
         return
-    while begin < end:
-        data = memoryview(await asyncio.to_thread(os.pread, file, min(_READ_SIZE, end - begin), begin))
+    while start < end:
+        data = memoryview(await asyncio.to_thread(os.pread, file, min(_READ_SIZE, end - start), start))
         if not data:
             raise ConnectionResetError("the file ended early")
-        begin += len(data)
-        for at in range(0, len(data), _TLS_CHUNK_SIZE):
-            await response.write(data[at : at + _TLS_CHUNK_SIZE])
+        start += len(data)
+        for offset in range(0, len(data), _TLS_CHUNK_SIZE):
+            await response.write(data[offset : offset + _TLS_CHUNK_SIZE])

@@ -35,27 +35,27 @@ class BlobEndpoints:
         cached = self._caches.find(repository)
         upstream = self._caches.blob_upstream(cached) if cached else None
         if blob.size > _STREAMING_THRESHOLD and blob.content_digest not in self._content:
-            async with self._content.stream_download(blob.content_digest, blob.size, upstream) as arrival:
-                return await send_download(request, arrival, blob.size, digest, headers)
+            async with self._content.stream_download(blob.content_digest, blob.size, upstream) as download:
+                return await send_download(request, download, blob.size, digest, headers)
         async with self._content.local_file(blob.content_digest, blob.size, upstream) as path:
             return await send_file(request, path, digest, headers)
 
     async def _find(self, repository: str, digest: str) -> Blob:
-        found = await self._directory.find_blob(repository, digest)
-        if found.blob is None:
-            raise missing_content_error("blob", repository, digest, known=found.known)
-        return found.blob
+        result = await self._directory.find_blob(repository, digest)
+        if result.blob is None:
+            raise missing_content_error("blob", repository, digest, known=result.known)
+        return result.blob
 
     async def remove(self, request: web.Request) -> web.Response:
         repository, digest = _repository_and_digest(request)
-        told = await self._directory.delete(repository, digest, blob=True)
-        if told.users:
+        result = await self._directory.delete(repository, digest, blob=True)
+        if result.users:
             raise RegistryError(
                 "UNSUPPORTED",
-                f"{digest} is part of manifests in {repository}, remove these first: {', '.join(told.users[:5])}",
+                f"{digest} is part of manifests in {repository}, remove these first: {', '.join(result.users[:5])}",
             )
-        if not told.done:
-            raise missing_content_error("blob", repository, digest, known=told.known)
+        if not result.done:
+            raise missing_content_error("blob", repository, digest, known=result.known)
         return web.Response(status=202)
 
 
@@ -64,5 +64,5 @@ def _repository_and_digest(request: web.Request) -> tuple[str, str]:
 
 
 def _head_response(blob: Blob, headers: dict[str, str]) -> web.Response:
-    told = {"ETag": f'"{blob.digest}"', "Accept-Ranges": "bytes", "Content-Length": str(blob.size)}
-    return web.Response(headers={**headers, **told})
+    extra = {"ETag": f'"{blob.digest}"', "Accept-Ranges": "bytes", "Content-Length": str(blob.size)}
+    return web.Response(headers={**headers, **extra})

@@ -39,15 +39,15 @@ class RegistryContent:
         """Move an already verified file into the store. Raises NoSpace."""
         await asyncio.to_thread(self._retained.add, digest)
         if digest not in self:
-            with self._components.pins.pin_scope() as hold:
-                await self._components.blobs.adopt(hold, file, digest)
+            with self._components.pins.pin_scope() as pins:
+                await self._components.blobs.adopt(pins, file, digest)
         self.peers.announce_blobs()
 
     async def put(self, digest: str, data: bytes) -> None:
         """Store a manifest whose `data` matches `digest`. Raises NoSpace."""
         await asyncio.to_thread(self._retained.add, digest)
-        with self._components.pins.pin_scope() as hold:
-            await self._components.blobs.put(hold, data)
+        with self._components.pins.pin_scope() as pins:
+            await self._components.blobs.put(pins, data)
         self.peers.announce_blobs()
 
     async def read(self, digest: str, size: int, upstream: Upstream | None = None) -> bytes:
@@ -60,12 +60,12 @@ class RegistryContent:
         self, digest: str, size: int, upstream: Upstream | None = None
     ) -> AsyncIterator[DownloadReader]:
         """Start fetching a blob and yield a reader for it. Exiting early cancels the download."""
-        fetching = asyncio.ensure_future(self._fetch(digest, size, upstream))
+        download = asyncio.ensure_future(self._fetch(digest, size, upstream))
         try:
-            yield DownloadReader(digest, self.peers, fetching)
+            yield DownloadReader(digest, self.peers, download)
         finally:
-            fetching.cancel()
-            await asyncio.wait([fetching])
+            download.cancel()
+            await asyncio.wait([download])
 
     async def _fetch(self, digest: str, size: int, upstream: Upstream | None) -> Path:
         async with self.local_file(digest, size, upstream) as path:
@@ -74,12 +74,12 @@ class RegistryContent:
     @asynccontextmanager
     async def local_file(self, digest: str, size: int, upstream: Upstream | None = None) -> AsyncIterator[Path]:
         """Yield the blob's local file, fetching it if necessary and pinning it during the block. Raises Unavailable."""
-        with self._components.pins.pin_scope() as hold:
-            hold.add(digest)
+        with self._components.pins.pin_scope() as pins:
+            pins.add(digest)
             if digest not in self:
                 try:
                     await self.peers.ensure_blob(
-                        hold,
+                        pins,
                         BlobRequest(digest, proved=True, public=True, cached=True),
                         size,
                         upstream or self.replica_upstream(),
@@ -137,8 +137,7 @@ class ReplicaUpstream:
 
 class DownloadReader:
     """Streams a blob to a client while it downloads. The final chunk is withheld until the digest has been verified.
-
-    `fetching` completes when the blob is in the store.
+    The download future completes when the blob is in the store.
     """
 
     def __init__(self, digest: str, peers: PeerBlobs, fetching: asyncio.Future[Path]) -> None:
@@ -146,45 +145,45 @@ class DownloadReader:
         self._peers = peers
         self._download = fetching
 
-    async def read_range(self, wanted: range) -> AsyncGenerator[bytes, None]:
-        """Yield the byte range `wanted`. Raises the download's error, or Unavailable if the received data was corrupt."""
-        position, kept = wanted.start, b""
-        part = await self._wait_for_partial_blob()
-        if part is not None:
+    async def read_range(self, span: range) -> AsyncGenerator[bytes, None]:
+        """Yield the byte range `span`. Raises the download's error, or Unavailable if the received data was corrupt."""
+        position, withheld = span.start, b""
+        blob = await self._wait_for_partial_blob()
+        if blob is not None:
             try:
-                async for chunk in part.read_from(position):
-                    chunk = chunk[: wanted.stop - position]
+                async for chunk in blob.read_from(position):
+                    chunk = chunk[: span.stop - position]
                     position += len(chunk)
-                    if kept:
-                        yield kept
-                    kept = chunk
-                    if position >= wanted.stop:
+                    if withheld:
+                        yield withheld
+                    withheld = chunk
+                    if position >= span.stop:
                         break
             except ConnectionAbortedError:
                 raise Unavailable(
                     f"the received content of {self._digest} was damaged, and is fetched again: try again"
                 ) from None
         path = await self._download
-        if kept:
-            yield kept
-        if position < wanted.stop:
-            async for data in _read_file_range(path, range(position, wanted.stop)):
+        if withheld:
+            yield withheld
+        if position < span.stop:
+            async for data in _read_file_range(path, range(position, span.stop)):
                 yield data
 
     async def _wait_for_partial_blob(self) -> PartialBlob | None:
         """Wait for the download to start and return it, or return None if it has already finished."""
         while not self._download.done():
-            if (part := self._peers.active_download(self._digest)) is not None:
-                return part
+            if (blob := self._peers.active_download(self._digest)) is not None:
+                return blob
             await asyncio.wait([self._download], timeout=DOWNLOAD_POLL_INTERVAL)
         return None
 
 
-async def _read_file_range(path: Path, wanted: range) -> AsyncGenerator[bytes, None]:
+async def _read_file_range(path: Path, span: range) -> AsyncGenerator[bytes, None]:
     with path.open("rb") as file:
-        file.seek(wanted.start)
-        left = len(wanted)
-        while left:
-            data = await asyncio.to_thread(file.read, min(SEND_CHUNK_SIZE, left))
-            left -= len(data)
+        file.seek(span.start)
+        remaining = len(span)
+        while remaining:
+            data = await asyncio.to_thread(file.read, min(SEND_CHUNK_SIZE, remaining))
+            remaining -= len(data)
             yield data

@@ -79,8 +79,8 @@ def _error_response(
     status: int, code: str, message: str, details: Sequence[str] = (), headers: Mapping[str, str] | None = None
 ) -> web.Response:
     errors = [{"code": code, "message": message, "detail": detail} for detail in details]
-    answer = http.json_response({"errors": errors or [{"code": code, "message": message}]}, status)
-    answer.headers.update(headers or {})
+    response = http.json_response({"errors": errors or [{"code": code, "message": message}]}, status)
+    response.headers.update(headers or {})
     if status >= 500:  # Docker clients show only the reason phrase of a 5xx
-        answer.set_status(status, message.splitlines()[0])
-    return answer
+        response.set_status(status, message.splitlines()[0])
+    return response

@@ -34,43 +34,43 @@ class ListingEndpoints:
         return http.json_response({})
 
     async def repositories(self, request: web.Request) -> web.Response:
-        found = await self._directory.list_names(_parse_page(request, ""))
-        return _paginated_response(request, {"repositories": found.names}, found)
+        page = await self._directory.list_names(_parse_page(request, ""))
+        return _paginated_response(request, {"repositories": page.names}, page)
 
     async def tags(self, request: web.Request) -> web.Response:
         repository = names.validate_repository(request.match_info["name"])
-        found = await self._directory.list_names(_parse_page(request, repository))
-        if not found.known:
+        page = await self._directory.list_names(_parse_page(request, repository))
+        if not page.known:
             raise RegistryError("NAME_UNKNOWN", f"there is no repository {repository}")
-        return _paginated_response(request, {"name": repository, "tags": found.names}, found)
+        return _paginated_response(request, {"name": repository, "tags": page.names}, page)
 
     async def referrers(self, request: web.Request) -> web.Response:
         """List a manifest's referrers. Never responds with 404, which clients take to mean that the API is unsupported."""
         repository = names.validate_repository(request.match_info["name"])
         subject, kind = names.validate_digest(request.match_info["digest"]), request.query.get("artifactType", "")
-        found = await self._directory.find_referrers(
+        page = await self._directory.find_referrers(
             FindReferrers(
                 repository=repository, subject=subject, artifact_type=kind, last=request.query.get("last", "")
             )
         )
-        shown = await asyncio.gather(*map(self._descriptor, found.manifests))
-        answer = http.json_response({"schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": shown})
-        answer.content_type = INDEX_TYPE
+        entries = await asyncio.gather(*map(self._descriptor, page.manifests))
+        response = http.json_response({"schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": entries})
+        response.content_type = INDEX_TYPE
         if kind:
-            answer.headers["OCI-Filters-Applied"] = "artifactType"
-        if found.more:
-            query = {"last": found.manifests[-1].digest} | ({"artifactType": kind} if kind else {})
-            answer.headers["Link"] = _next_link(request, query)
-        return answer
+            response.headers["OCI-Filters-Applied"] = "artifactType"
+        if page.more:
+            query = {"last": page.manifests[-1].digest} | ({"artifactType": kind} if kind else {})
+            response.headers["Link"] = _next_link(request, query)
+        return response
 
-    async def _descriptor(self, found: Manifest) -> dict[str, Any]:
-        data = await self._content.read(found.content_digest, found.size)
-        shown: dict[str, Any] = {"mediaType": found.media_type, "digest": found.digest, "size": found.size}
-        if found.artifact_type:
-            shown["artifactType"] = found.artifact_type
-        if annotations := manifest_parser.parse_manifest_info(data, found.media_type).annotations:
-            shown["annotations"] = annotations
-        return shown
+    async def _descriptor(self, manifest: Manifest) -> dict[str, Any]:
+        data = await self._content.read(manifest.content_digest, manifest.size)
+        fields: dict[str, Any] = {"mediaType": manifest.media_type, "digest": manifest.digest, "size": manifest.size}
+        if manifest.artifact_type:
+            fields["artifactType"] = manifest.artifact_type
+        if annotations := manifest_parser.parse_manifest_info(data, manifest.media_type).annotations:
+            fields["annotations"] = annotations
+        return fields
 
 
 def _parse_page(request: web.Request, repository: str) -> ListRequest:
@@ -82,11 +82,11 @@ def _parse_page(request: web.Request, repository: str) -> ListRequest:
     )
 
 
-def _paginated_response(request: web.Request, shown: dict[str, Any], found: NameList) -> web.Response:
-    answer = http.json_response(shown)
-    if found.more:
-        answer.headers["Link"] = _next_link(request, {"n": request.query["n"], "last": found.names[-1]})
-    return answer
+def _paginated_response(request: web.Request, body: dict[str, Any], page: NameList) -> web.Response:
+    response = http.json_response(body)
+    if page.more:
+        response.headers["Link"] = _next_link(request, {"n": request.query["n"], "last": page.names[-1]})
+    return response
 
 
 def _next_link(request: web.Request, query: dict[str, str]) -> str:

@@ -63,24 +63,24 @@ def parse_manifest_info(data: bytes, content_type: str) -> ManifestInfo:
         raise RegistryError(
             "MANIFEST_INVALID", f"the manifest's schemaVersion is {document.schema_version}: only 2 is supported"
         )
-    named = _parse_index(document, media_type) if media_type in INDEX_TYPES else _parse_image(document, media_type)
-    _validate_references(named)
-    return named
+    info = _parse_index(document, media_type) if media_type in INDEX_TYPES else _parse_image(document, media_type)
+    _validate_references(info)
+    return info
 
 
-def _media_type(document: _Document, told: str) -> str:
-    if told in _GENERIC_CONTENT_TYPES:
-        told = document.media_type
-    if told not in (*MANIFEST_TYPES, *INDEX_TYPES):
+def _media_type(document: _Document, declared: str) -> str:
+    if declared in _GENERIC_CONTENT_TYPES:
+        declared = document.media_type
+    if declared not in (*MANIFEST_TYPES, *INDEX_TYPES):
         raise RegistryError(
             "MANIFEST_INVALID",
-            f"{told or 'no media type'!r} is none that manifests have here: {', '.join(MANIFEST_TYPES + INDEX_TYPES)}",
+            f"{declared or 'no media type'!r} is none that manifests have here: {', '.join(MANIFEST_TYPES + INDEX_TYPES)}",
         )
-    if document.media_type not in ("", told):
+    if document.media_type not in ("", declared):
         raise RegistryError(
-            "MANIFEST_INVALID", f"the manifest says that it is {document.media_type!r}, its Content-Type {told!r}"
+            "MANIFEST_INVALID", f"the manifest says that it is {document.media_type!r}, its Content-Type {declared!r}"
         )
-    return told
+    return declared
 
 
 def _parse_index(document: _Document, media_type: str) -> ManifestInfo:
@@ -116,14 +116,14 @@ def _unique(digests: Iterable[str]) -> list[str]:
     return [*dict.fromkeys(digests)]
 
 
-def _validate_references(named: ManifestInfo) -> None:
-    digests = [*(blob.digest for blob in named.blobs), *named.children, *filter(None, [named.subject])]
-    wrong = [digest for digest in digests if not is_digest(digest)]
-    if wrong or any(blob.size < 0 for blob in named.blobs):
+def _validate_references(info: ManifestInfo) -> None:
+    digests = [*(blob.digest for blob in info.blobs), *info.children, *filter(None, [info.subject])]
+    invalid = [digest for digest in digests if not is_digest(digest)]
+    if invalid or any(blob.size < 0 for blob in info.blobs):
         raise RegistryError(
             "MANIFEST_INVALID",
             "the manifest names something by what is no sha256 or sha512 digest, or of no size",
-            *wrong,
+            *invalid,
         )
     if len(digests) > MAX_REFERENCES:
         raise RegistryError(

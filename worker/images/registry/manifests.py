@@ -35,29 +35,29 @@ class ManifestEndpoints:
     async def get(self, request: web.Request) -> web.Response:
         """Serve GET and HEAD."""
         repository, reference = _repository_and_reference(request)
-        found = await self._directory.find_manifest(repository, reference)
-        cached, wanted = self._caches.find(repository), found.manifest
+        result = await self._directory.find_manifest(repository, reference)
+        cached, manifest = self._caches.find(repository), result.manifest
         if cached is not None:
-            wanted = await self._caches.get_manifest(cached, reference, wanted)
-        if wanted is None:
-            raise missing_content_error("manifest", repository, reference, known=found.known)
-        return await self._manifest_response(request, wanted)
+            manifest = await self._caches.get_manifest(cached, reference, manifest)
+        if manifest is None:
+            raise missing_content_error("manifest", repository, reference, known=result.known)
+        return await self._manifest_response(request, manifest)
 
-    async def _manifest_response(self, request: web.Request, found: Manifest) -> web.Response:
-        headers = {"Docker-Content-Digest": found.digest, "ETag": f'"{found.digest}"'}
-        if is_not_modified(request, found.digest):
+    async def _manifest_response(self, request: web.Request, manifest: Manifest) -> web.Response:
+        headers = {"Docker-Content-Digest": manifest.digest, "ETag": f'"{manifest.digest}"'}
+        if is_not_modified(request, manifest.digest):
             return web.Response(status=304, headers=headers)
-        headers["Content-Type"] = found.media_type
+        headers["Content-Type"] = manifest.media_type
         if request.method == "HEAD":
-            return web.Response(headers={**headers, "Content-Length": str(found.size)})
-        return web.Response(body=await self._content.read(found.content_digest, found.size), headers=headers)
+            return web.Response(headers={**headers, "Content-Length": str(manifest.size)})
+        return web.Response(body=await self._content.read(manifest.content_digest, manifest.size), headers=headers)
 
     async def put(self, request: web.Request) -> web.Response:
         repository, reference = _repository_and_reference(request)
         if self._caches.find(repository) is not None:
             raise RegistryError("DENIED", f"{repository} is a cache of another registry: push to that one")
         data = await http.read_large_body(request, MAX_MANIFEST)
-        named = manifest_parser.parse_manifest_info(data, request.headers.get("Content-Type", ""))
+        info = manifest_parser.parse_manifest_info(data, request.headers.get("Content-Type", ""))
         by_digest = names.is_digest(reference)
         tags = _requested_tags(request) if by_digest else [reference]
         content = digest_of(data)
@@ -74,12 +74,12 @@ class ManifestEndpoints:
                     digest=digest,
                     content=content,
                     size=len(data),
-                    media_type=named.media_type,
-                    artifact_type=named.artifact_type,
+                    media_type=info.media_type,
+                    artifact_type=info.artifact_type,
                 ),
-                blobs=named.blobs,
-                children=named.children,
-                subject=named.subject,
+                blobs=info.blobs,
+                children=info.children,
+                subject=info.subject,
             )
         )
         if missing:
@@ -87,9 +87,9 @@ class ManifestEndpoints:
                 "MANIFEST_BLOB_UNKNOWN", f"the manifest names blobs that {repository} does not have", *missing
             )
         await self._wait_for_replication(
-            [content, *(blob.digest for blob in named.blobs if names.is_sha256(blob.digest))]
+            [content, *(blob.digest for blob in info.blobs if names.is_sha256(blob.digest))]
         )
-        return _created_response(repository, digest, named.subject, tags if by_digest else [])
+        return _created_response(repository, digest, info.subject, tags if by_digest else [])
 
     async def _wait_for_replication(self, digests: list[str]) -> None:
         """Wait, up to REPLICATION_TIMEOUT, until the blobs would survive the loss of this node."""
@@ -101,9 +101,9 @@ class ManifestEndpoints:
 
     async def remove(self, request: web.Request) -> web.Response:
         repository, reference = _repository_and_reference(request)
-        told = await self._directory.delete(repository, reference)
-        if not told.done:
-            raise missing_content_error("manifest", repository, reference, known=told.known)
+        result = await self._directory.delete(repository, reference)
+        if not result.done:
+            raise missing_content_error("manifest", repository, reference, known=result.known)
         return web.Response(status=202)
 
 

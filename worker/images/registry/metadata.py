@@ -35,35 +35,35 @@ class RegistryMetadata:
         return self._managers.node_id
 
     async def find_manifest(self, repository: str, reference: str) -> FoundManifest:
-        asked = registry_api.FindManifest(repository=repository, reference=reference)
-        return await self._call(registry_api.FIND_MANIFEST, asked, FoundManifest)
+        request = registry_api.FindManifest(repository=repository, reference=reference)
+        return await self._call(registry_api.FIND_MANIFEST, request, FoundManifest)
 
     async def find_blob(self, repository: str, digest: str) -> FoundBlob:
-        asked = registry_api.FindBlob(repository=repository, digest=digest)
-        return await self._call(registry_api.FIND_BLOB, asked, FoundBlob)
+        request = registry_api.FindBlob(repository=repository, digest=digest)
+        return await self._call(registry_api.FIND_BLOB, request, FoundBlob)
 
-    async def put_manifest(self, given: PutManifest) -> Sequence[str]:
+    async def put_manifest(self, request: PutManifest) -> Sequence[str]:
         """Store a manifest. If it references digests that its repository lacks, store nothing and return them."""
-        return (await self._call(registry_api.PUT_MANIFEST, given, MissingDigests)).digests
+        return (await self._call(registry_api.PUT_MANIFEST, request, MissingDigests)).digests
 
     async def put_blob(self, repository: str, blob: Blob) -> None:
-        given = registry_api.PutBlob(node_id=self.node_id, repository=repository, blob=blob)
-        await self._call(registry_api.PUT_BLOB, given, type(None))
+        request = registry_api.PutBlob(node_id=self.node_id, repository=repository, blob=blob)
+        await self._call(registry_api.PUT_BLOB, request, type(None))
 
     async def mount(self, repository: str, digest: str, source: str) -> Blob | None:
-        given = registry_api.MountBlob(repository=repository, digest=digest, source=source)
-        return await self._call(registry_api.MOUNT, given, Blob | None)  # type: ignore[arg-type]
+        request = registry_api.MountBlob(repository=repository, digest=digest, source=source)
+        return await self._call(registry_api.MOUNT, request, Blob | None)  # type: ignore[arg-type]
 
     async def delete(self, repository: str, reference: str, *, blob: bool = False) -> DeleteResult:
-        given = registry_api.DeleteRequest(repository=repository, reference=reference, blob=blob)
-        return await self._call(registry_api.DELETE, given, DeleteResult)
+        request = registry_api.DeleteRequest(repository=repository, reference=reference, blob=blob)
+        return await self._call(registry_api.DELETE, request, DeleteResult)
 
     async def list_names(self, page: registry_api.ListRequest) -> NameList:
         """Return a page of the repository's tags, or of repositories if the page names none."""
         return await self._call(registry_api.TAGS if page.repository else registry_api.REPOSITORIES, page, NameList)
 
-    async def find_referrers(self, asked: registry_api.FindReferrers) -> Referrers:
-        return await self._call(registry_api.REFERRERS, asked, Referrers)
+    async def find_referrers(self, request: registry_api.FindReferrers) -> Referrers:
+        return await self._call(registry_api.REFERRERS, request, Referrers)
 
     async def under_replicated(self, digests: Sequence[str]) -> Sequence[str]:
         """Return the digests that have fewer replicas than the cluster should and can provide."""
@@ -82,17 +82,17 @@ class RegistryMetadata:
 
     async def find_sources(self, digest: str) -> Sequence[BlobSourceReply]:
         """Return the reachable nodes that hold this blob."""
-        asked = registry_api.FindSources(node_id=self.node_id, digest=digest)
-        return (await self._call(registry_api.FIND_SOURCES, asked, registry_api.Sources)).sources
+        request = registry_api.FindSources(node_id=self.node_id, digest=digest)
+        return (await self._call(registry_api.FIND_SOURCES, request, registry_api.Sources)).sources
 
     async def usage(self) -> registry_api.RegistryUsage:
         return await self._call(registry_api.USAGE, registry_api.Message(), registry_api.RegistryUsage)
 
-    async def collect_garbage(self, given: registry_api.CollectGarbage) -> registry_api.CollectionResult:
-        return await self._call(registry_api.COLLECT, given, registry_api.CollectionResult)
+    async def collect_garbage(self, request: registry_api.CollectGarbage) -> registry_api.CollectionResult:
+        return await self._call(registry_api.COLLECT, request, registry_api.CollectionResult)
 
-    async def configure(self, given: registry_api.ConfigureRequest) -> None:
-        await self._call(registry_api.CONFIGURE, given, type(None))
+    async def configure(self, request: registry_api.ConfigureRequest) -> None:
+        await self._call(registry_api.CONFIGURE, request, type(None))
 
     async def _call(self, path: str, body: msgspec.Struct, kind: type[T]) -> T:
         return msgspec.json.decode(await self._managers.call(path, body), type=kind)

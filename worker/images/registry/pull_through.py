@@ -52,10 +52,10 @@ class CachedRegistry(NamedTuple):
         if not url:
             return cls(name)
         parsed = URL(url)
-        account = Credentials(username=parsed.user or "", password=parsed.password or "") if parsed.user else ANONYMOUS
+        auth = Credentials(username=parsed.user or "", password=parsed.password or "") if parsed.user else ANONYMOUS
         bare = str(parsed.with_user(None)).rstrip("/")
         endpoint = RegistryEndpoint(bare, True)
-        return cls(name, RegistryEndpoint(bare, not is_insecure(endpoint.host, insecure)), account)
+        return cls(name, RegistryEndpoint(bare, not is_insecure(endpoint.host, insecure)), auth)
 
 
 class CachedRepository(NamedTuple):
@@ -82,70 +82,70 @@ class PullThroughCache:
 
     def find(self, repository: str) -> CachedRepository | None:
         """Return the cache mapping for a repository, or None for a regular repository."""
-        first, slash, path = repository.partition("/")
-        upstream = self._upstreams.get(first) if slash else None
+        domain, slash, path = repository.partition("/")
+        upstream = self._upstreams.get(domain) if slash else None
         if upstream is None:
             return None
-        if first == DEFAULT_DOMAIN and "/" not in path:
+        if domain == DEFAULT_DOMAIN and "/" not in path:
             path = f"library/{path}"
-        return CachedRepository(repository, upstream, Reference(first, path))
+        return CachedRepository(repository, upstream, Reference(domain, path))
 
     # -- manifests
 
-    async def get_manifest(self, cached: CachedRepository, reference: str, known: Manifest | None) -> Manifest | None:
+    async def get_manifest(self, cached: CachedRepository, reference: str, stored: Manifest | None) -> Manifest | None:
         """Return the upstream's manifest, the cached one if the upstream is unreachable, or None if it has none. Raises Unavailable."""
-        if known is not None and (names.is_digest(reference) or _age(known) < TAG_TTL):
-            return known
+        if stored is not None and (names.is_digest(reference) or _age(stored) < TAG_TTL):
+            return stored
         async with self._locks[f"{cached.repository} {reference}"]:
-            known = (await self._directory.find_manifest(cached.repository, reference)).manifest
-            if known is not None and _age(known) < TAG_TTL:
-                return known
+            stored = (await self._directory.find_manifest(cached.repository, reference)).manifest
+            if stored is not None and _age(stored) < TAG_TTL:
+                return stored
             try:
-                return await self._refresh_manifest(cached, reference, known)
-            except RegistryError as refusal:
-                if refusal.status in (401, 403, 404):
+                return await self._refresh_manifest(cached, reference, stored)
+            except RegistryError as rejection:
+                if rejection.status in (401, 403, 404):
                     return None
-                reason = refusal.text
+                reason = rejection.text
             except UNREACHABLE_ERRORS as error:
                 reason = str(error) or type(error).__name__
-        if known is None:
+        if stored is None:
             raise Unavailable(
                 f"registry {cached.upstream.name} does not answer, and {reference} is not cached: {reason}"
             )
         log.info("a cached registry does not answer", registry=cached.upstream.name, reason=reason)
-        return known
+        return stored
 
-    async def _refresh_manifest(self, cached: CachedRepository, reference: str, known: Manifest | None) -> Manifest:
+    async def _refresh_manifest(self, cached: CachedRepository, reference: str, stored: Manifest | None) -> Manifest:
         async with self._open_upstream(cached) as repository:
-            if known is not None and await repository.resolve_digest(reference) == known.digest:
-                data = await self._content.read(known.content_digest, known.size)
-                found = FetchedManifest(data, known.media_type, known.digest)
+            if stored is not None and await repository.resolve_digest(reference) == stored.digest:
+                data = await self._content.read(stored.content_digest, stored.size)
+                fetched = FetchedManifest(data, stored.media_type, stored.digest)
             else:
-                found = await repository.fetch_manifest(reference)
-        return await self._store_manifest(cached, reference, found)
+                fetched = await repository.fetch_manifest(reference)
+        return await self._store_manifest(cached, reference, fetched)
 
-    async def _store_manifest(self, cached: CachedRepository, reference: str, found: FetchedManifest) -> Manifest:
-        named = manifest_parser.parse_manifest_info(found.data, found.media_type)
-        kept = Manifest(
-            digest=found.digest,
-            size=len(found.data),
-            media_type=named.media_type,
-            artifact_type=named.artifact_type,
+    async def _store_manifest(self, cached: CachedRepository, reference: str, fetched: FetchedManifest) -> Manifest:
+        info = manifest_parser.parse_manifest_info(fetched.data, fetched.media_type)
+        manifest = Manifest(
+            digest=fetched.digest,
+            size=len(fetched.data),
+            media_type=info.media_type,
+            artifact_type=info.artifact_type,
         )
-        await self._content.put(found.digest, found.data)
+        await self._content.put(fetched.digest, fetched.data)
         await self._directory.put_manifest(
             PutManifest(
                 node_id=self._directory.node_id,
                 repository=cached.repository,
                 tags=[] if names.is_digest(reference) else [reference],
-                manifest=kept,
-                blobs=[blob for blob in named.blobs if names.is_sha256(blob.digest)],
-                children=named.children,
-                subject=named.subject,
+                manifest=manifest,
+                blobs=[blob for blob in info.blobs if names.is_sha256(blob.digest)],
+                children=info.children,
+                subject=info.subject,
                 lacking=True,
             )
         )
-        return kept
+        return manifest
 
     # -- blobs
 
@@ -167,16 +167,16 @@ class PullThroughCache:
 
     async def _retain_blob(self, repository: str, digest: str) -> None:
         await self._content.peers.wait_for_download(digest)
-        found = (await self._directory.find_blob(repository, digest)).blob
-        if found is not None and digest in self._content:
-            await self._content.retain(digest, found.size)
-            await self._directory.put_blob(repository, found)
+        blob = (await self._directory.find_blob(repository, digest)).blob
+        if blob is not None and digest in self._content:
+            await self._content.retain(digest, blob.size)
+            await self._directory.put_blob(repository, blob)
 
     @asynccontextmanager
     async def _open_upstream(self, cached: CachedRepository) -> AsyncIterator[RepositoryClient]:
         upstream, reference = cached.upstream, cached.reference
-        places = [upstream.endpoint] if upstream.endpoint else registry_endpoints(reference.domain, self._settings)
-        async with open_repository(self._transport, reference, upstream.credentials, places=places) as repository:
+        endpoints = [upstream.endpoint] if upstream.endpoint else registry_endpoints(reference.domain, self._settings)
+        async with open_repository(self._transport, reference, upstream.credentials, places=endpoints) as repository:
             yield repository
 
     @asynccontextmanager
@@ -185,9 +185,9 @@ class PullThroughCache:
         headers = {"Range": f"bytes={offset}-"} if offset else {}
         async with (
             self._open_upstream(cached) as repository,
-            await repository.send("GET", f"{repository.base_url}/blobs/{digest}", headers=headers) as answer,
+            await repository.send("GET", f"{repository.base_url}/blobs/{digest}", headers=headers) as response,
         ):
-            yield BlobStream(offset if answer.status == 206 else 0, BatchedBodyReader(answer))
+            yield BlobStream(offset if response.status == 206 else 0, BatchedBodyReader(response))
         self.record_fetched(cached, digest)
 
 
@@ -222,6 +222,6 @@ class CacheUpstream:
         await self._attempts.wait_or_raise(error)
 
 
-def _age(known: Manifest) -> float:
+def _age(manifest: Manifest) -> float:
     """Return the seconds since the manifest was last stored."""
-    return (datetime.now(UTC) - known.at).total_seconds() if known.at else TAG_TTL
+    return (datetime.now(UTC) - manifest.at).total_seconds() if manifest.at else TAG_TTL

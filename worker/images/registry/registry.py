@@ -37,16 +37,15 @@ class Registry:
         self, settings: Settings, parts: ImageComponents, managers: RegistryManagerClient, peers: PeerBlobs
     ) -> None:
         self._settings = settings
-        self._retained = holdings = RetainedBlobs(settings.root)
-        parts.garbage.blob_root_providers.append(holdings.digests)
+        self._retained = retained = RetainedBlobs(settings.root)
+        parts.garbage.blob_root_providers.append(retained.digests)
         self.metadata = RegistryMetadata(managers)
-        self._content = RegistryContent(parts, holdings, peers, self.metadata)
+        self._content = RegistryContent(parts, retained, peers, self.metadata)
         self._uploads = UploadStore(settings.root)
         self._caches = PullThroughCache(settings, self.metadata, self._content)
-        self._replicator = BlobReplicator(self.metadata, self._content, holdings, parts)
+        self._replicator = BlobReplicator(self.metadata, self._content, retained, parts)
 
     def routes(self) -> list[web.RouteDef]:
-        """Return the routes of the distribution API."""
         return [
             *ListingEndpoints(self.metadata, self._content).routes(),
             *UploadEndpoints(self.metadata, self._content, self._uploads, self._caches).routes(),
@@ -74,9 +73,9 @@ class Registry:
     async def has_blob(self, digest: str) -> bool:
         return digest in self._retained or bool(await self.metadata.find_sources(digest))
 
-    def set_desired(self, holds: Mapping[str, BlobAssignment]) -> None:
+    def set_desired(self, assignments: Mapping[str, BlobAssignment]) -> None:
         """Set the complete set of blobs that the managers assign to this node."""
-        self._replicator.set_desired(holds)
+        self._replicator.set_desired(assignments)
 
     async def run(self, notes: Iterable[Middleware], users: UserAuthenticator) -> None:
         """Serve the configured addresses and run the background tasks until canceled.

@@ -39,9 +39,9 @@ class BlobReplicator:
         self._slots = asyncio.Semaphore(MAX_CONCURRENT_FETCHES)
         self.grace_period = GRACE_PERIOD
 
-    def set_desired(self, holds: Mapping[str, BlobAssignment]) -> None:
-        if holds != self._desired:
-            self._desired = holds
+    def set_desired(self, assignments: Mapping[str, BlobAssignment]) -> None:
+        if assignments != self._desired:
+            self._desired = assignments
             self._changed.set()
 
     async def run(self) -> None:
@@ -49,16 +49,16 @@ class BlobReplicator:
         async with asyncio.TaskGroup() as group:
             while True:
                 self._changed.clear()
-                for hold in (self._desired or {}).values():
-                    if not (hold.held and self._is_stored(hold)) and hold.digest not in self._in_progress:
-                        self._in_progress.add(hold.digest)
-                        group.create_task(self._replicate(hold.digest), name=f"copy of {hold.digest}")
+                for blob in (self._desired or {}).values():
+                    if not (blob.held and self._is_stored(blob)) and blob.digest not in self._in_progress:
+                        self._in_progress.add(blob.digest)
+                        group.create_task(self._replicate(blob.digest), name=f"copy of {blob.digest}")
                 await self._release_unassigned()
                 if not await wait_event(RESYNC_INTERVAL, self._changed):
                     self._confirmed.clear()
 
-    def _is_stored(self, hold: BlobAssignment) -> bool:
-        digest = hold.digest
+    def _is_stored(self, blob: BlobAssignment) -> bool:
+        digest = blob.digest
         if digest not in self._confirmed and digest in self._retained and digest in self._content:
             self._confirmed.add(digest)
         return digest in self._confirmed
@@ -67,10 +67,10 @@ class BlobReplicator:
         """Fetch a blob and report it to the managers, retrying until that succeeds or it is no longer assigned."""
         backoff = Backoff(*RETRY_BACKOFF)
         try:
-            while (hold := (self._desired or {}).get(digest)) is not None:
+            while (blob := (self._desired or {}).get(digest)) is not None:
                 try:
                     async with self._slots:
-                        await self._content.retain(digest, hold.size)
+                        await self._content.retain(digest, blob.size)
                     await self._directory.report_held([digest])
                     break
                 except (ShoalError, OSError) as error:
@@ -83,12 +83,14 @@ class BlobReplicator:
 
     async def _release_unassigned(self) -> None:
         """Release blobs that are unassigned and past their grace period."""
-        wanted = self._desired
-        if wanted is None:
+        desired = self._desired
+        if desired is None:
             return
-        gone = [name for name in self._retained if name not in wanted and self._retained.age(name) > self.grace_period]
-        self._confirmed.difference_update(gone)
-        for digest in gone:
+        stale = [
+            name for name in self._retained if name not in desired and self._retained.age(name) > self.grace_period
+        ]
+        self._confirmed.difference_update(stale)
+        for digest in stale:
             await asyncio.to_thread(self._retained.remove, digest)
-        if gone:
+        if stale:
             await self._components.garbage.collect()

@@ -37,14 +37,14 @@ LISTEN_RETRY_DELAY = 2.0  # seconds
 
 
 def create_registry_app(
-    routes: Iterable[web.RouteDef], accounts: RegistryAuthenticator | None = None, notes: Iterable[Middleware] = ()
+    routes: Iterable[web.RouteDef], auth: RegistryAuthenticator | None = None, observers: Iterable[Middleware] = ()
 ) -> web.Application:
-    """Build the application. Without `accounts` it serves only local clients. The middlewares `notes` observe every request."""
+    """Build the application. Without `auth` it serves only local clients. The middlewares `observers` observe every request."""
     app = http.create_application()
-    app.middlewares[:0] = notes
+    app.middlewares[:0] = observers
     app.middlewares.append(registry_error_middleware)
     app.middlewares.extend(
-        [origin_checks.loopback_only] if accounts is None else [accounts.authenticate, unauthenticated.keep_open]
+        [origin_checks.loopback_only] if auth is None else [auth.authenticate, unauthenticated.keep_open]
     )
     app.middlewares.append(_set_caller)
     app.router.add_routes(routes)
@@ -58,18 +58,18 @@ async def _set_caller(request: web.Request, handler: http.Handler) -> web.Stream
 
     Reads run as the daemon, since caching is not a user's change, except for deploy users, whose access is restricted.
     """
-    asker = request.get(CALLER_KEY) or _delegated_caller(request) or Caller(address=request.remote or "")
-    caller.set_caller(asker if request.method not in ("GET", "HEAD") or asker.role == DEPLOY else caller.DAEMON)
+    user = request.get(CALLER_KEY) or _delegated_caller(request) or Caller(address=request.remote or "")
+    caller.set_caller(user if request.method not in ("GET", "HEAD") or user.role == DEPLOY else caller.DAEMON)
     return await handler(request)
 
 
 def _delegated_caller(request: web.Request) -> Caller | None:
     """Return the deploy user on whose behalf the local daemon reads, if any. The header can only reduce permissions."""
     try:
-        asker = caller.caller_from_headers(request.headers)
+        user = caller.caller_from_headers(request.headers)
     except (ValueError, msgspec.MsgspecError):
         raise InvalidArgument(f"the header {caller.CALLER_HEADER} is for this node's daemon: leave it out") from None
-    return asker if asker.role == DEPLOY and request.method in ("GET", "HEAD") else None
+    return user if user.role == DEPLOY and request.method in ("GET", "HEAD") else None
 
 
 async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
@@ -78,15 +78,15 @@ async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
 
 
 async def serve_registry(
-    routes: list[web.RouteDef], settings: Settings, notes: Iterable[Middleware], users: UserAuthenticator | None
+    routes: list[web.RouteDef], settings: Settings, observers: Iterable[Middleware], users: UserAuthenticator | None
 ) -> None:
     """Listen on all configured addresses until canceled."""
     async with asyncio.TaskGroup() as group:
         for address in listen_addresses(settings.registry):
-            secured = None if address.is_loopback else server_ssl_context(settings)
-            accounts = None if address.is_loopback else RegistryAuthenticator(settings.registry_users, users)
-            app = create_registry_app(routes, accounts, notes)
-            group.create_task(_listen(app, address, secured), name=f"registry {address.port}")
+            tls = None if address.is_loopback else server_ssl_context(settings)
+            auth = None if address.is_loopback else RegistryAuthenticator(settings.registry_users, users)
+            app = create_registry_app(routes, auth, observers)
+            group.create_task(_listen(app, address, tls), name=f"registry {address.port}")
 
 
 def server_ssl_context(settings: Settings) -> ssl.SSLContext:
@@ -108,34 +108,34 @@ async def app_runner(app: web.Application) -> AsyncIterator[web.AppRunner]:
         await http.shutdown_server(runner)
 
 
-async def _listen(app: web.Application, address: ListenAddress, secured: ssl.SSLContext | None) -> None:
-    async with app_runner(app) as runner, AsyncExitStack() as open_ones:
-        wanted, told = [*address.hosts], False
+async def _listen(app: web.Application, address: ListenAddress, tls: ssl.SSLContext | None) -> None:
+    async with app_runner(app) as runner, AsyncExitStack() as stack:
+        pending, warned = [*address.hosts], False
 
         async def start_listener(host: str) -> None:
-            if secured is None:
+            if tls is None:
                 await web.TCPSite(runner, host, address.port, backlog=http.BACKLOG).start()
                 return
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
-            at = socket.create_server((host, address.port), family=family, backlog=http.BACKLOG)
-            await open_ones.enter_async_context(unauthenticated.serve_tls(runner, at, secured))
+            sock = socket.create_server((host, address.port), family=family, backlog=http.BACKLOG)
+            await stack.enter_async_context(unauthenticated.serve_tls(runner, sock, tls))
 
-        while wanted:
-            wanted = [host for host in wanted if not await _try_listen(start_listener, host, address.port, told)]
-            told = True
-            if wanted:
+        while pending:
+            pending = [host for host in pending if not await _try_listen(start_listener, host, address.port, warned)]
+            warned = True
+            if pending:
                 await asyncio.sleep(LISTEN_RETRY_DELAY)
         await asyncio.get_running_loop().create_future()
 
 
-async def _try_listen(begin: Callable[[str], Awaitable[None]], host: str, port: int, told: bool) -> bool:
+async def _try_listen(start: Callable[[str], Awaitable[None]], host: str, port: int, warned: bool) -> bool:
     """Try to listen on an address, and return False if that should be retried."""
     try:
-        await begin(host)
+        await start(host)
     except OSError as error:
         if error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT) and ":" in host:
             return True  # the host has no IPv6
-        if not told:
+        if not warned:
             reason = os.strerror(error.errno) if error.errno else str(error)
             log.warning(
                 "the registry cannot listen here, maybe because another program does: choose another --registry, or off",

@@ -109,9 +109,9 @@ class UploadEndpoints:
     async def _commit(self, upload: BlobUpload, digest: str) -> web.Response:
         """Verify the completed upload and store it as a blob. A digest mismatch also deletes the upload."""
         try:
-            if (found := await upload.digest(digest.partition(":")[0])) != digest:
+            if (actual := await upload.digest(digest.partition(":")[0])) != digest:
                 raise RegistryError(
-                    "DIGEST_INVALID", f"{upload.size} bytes came, whose digest is {found}, not {digest}"
+                    "DIGEST_INVALID", f"{upload.size} bytes came, whose digest is {actual}, not {digest}"
                 )
             blob = Blob(digest=digest, size=upload.size, content=await upload.digest())
             await self._content.adopt(upload.data_path, blob.content_digest)

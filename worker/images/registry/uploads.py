@@ -58,18 +58,18 @@ class BlobUpload:
         finally:
             self._lock.release()
 
-    async def append(self, pieces: AsyncIterator[bytes], limit: int | None = None) -> None:
+    async def append(self, chunks: AsyncIterator[bytes], limit: int | None = None) -> None:
         """Append data. Raises NoSpace, or RegistryError if it exceeds `limit` bytes, in which case all of it is discarded."""
-        begin, pending, length = self.size, list[bytes](), 0
+        start, pending, length = self.size, list[bytes](), 0
         with self.data_path.open("ab", buffering=0) as file:
             try:
-                async for piece in pieces:
-                    pending.append(piece)
-                    length += len(piece)
-                    if limit is not None and self.size + length - begin > limit:
+                async for chunk in chunks:
+                    pending.append(chunk)
+                    length += len(chunk)
+                    if limit is not None and self.size + length - start > limit:
                         self._sha256, length = None, 0
-                        os.truncate(self.data_path, begin)
-                        self.size = begin
+                        os.truncate(self.data_path, start)
+                        self.size = start
                         raise RegistryError("SIZE_INVALID", f"more than the {limit} bytes came that were announced")
                     if length >= _CHUNK_SIZE:
                         ready, pending, length = pending, [], 0
@@ -78,15 +78,15 @@ class BlobUpload:
                 if length:
                     await run_in_thread_shielded(self._write, file.fileno(), pending)
 
-    def _write(self, file: int, pieces: list[bytes]) -> None:
+    def _write(self, file: int, chunks: list[bytes]) -> None:
         with translate_disk_full("the upload"):
-            for piece in pieces:
-                view = memoryview(piece)
+            for chunk in chunks:
+                view = memoryview(chunk)
                 while view:
                     view = view[os.write(file, view) :]
-                self.size += len(piece)
+                self.size += len(chunk)
                 if self._sha256 is not None:
-                    self._sha256.update(piece)
+                    self._sha256.update(chunk)
 
     async def digest(self, algorithm: str = "sha256") -> str:
         """Return the digest of all data received."""
@@ -101,12 +101,12 @@ class UploadStore:
         self._active: dict[str, BlobUpload] = {}
 
     def create(self, repository: str) -> BlobUpload:
-        folder = self._uploads_dir / str(uuid.uuid4())
+        directory = self._uploads_dir / str(uuid.uuid4())
         with translate_disk_full("the upload"):
-            folder.mkdir(parents=True, mode=0o700)
-            (folder / "data").touch()
-            (folder / "repository").write_text(repository)
-        upload = self._active[folder.name] = BlobUpload(folder, repository, hashlib.sha256())
+            directory.mkdir(parents=True, mode=0o700)
+            (directory / "data").touch()
+            (directory / "repository").write_text(repository)
+        upload = self._active[directory.name] = BlobUpload(directory, repository, hashlib.sha256())
         return upload
 
     def find(self, repository: str, id: str) -> BlobUpload:
@@ -119,8 +119,8 @@ class UploadStore:
     def _load_from_disk(self, id: str) -> BlobUpload | None:
         """Load an upload that was started before the daemon restarted."""
         try:
-            folder = self._uploads_dir / str(uuid.UUID(id))
-            upload = self._active[id] = BlobUpload(folder, (folder / "repository").read_text())
+            directory = self._uploads_dir / str(uuid.UUID(id))
+            upload = self._active[id] = BlobUpload(directory, (directory / "repository").read_text())
         except (ValueError, OSError):
             return None
         return upload
@@ -138,12 +138,12 @@ class UploadStore:
             await asyncio.sleep(_UPLOAD_TTL / 24)
 
     def _sweep(self) -> None:
-        for folder in self._uploads_dir.iterdir() if self._uploads_dir.exists() else ():
-            data = folder / "data"
-            touched = data.stat().st_mtime if data.exists() else folder.stat().st_mtime
-            if time.time() - touched > _UPLOAD_TTL:
-                self._active.pop(folder.name, None)
-                shutil.rmtree(folder, ignore_errors=True)
+        for directory in self._uploads_dir.iterdir() if self._uploads_dir.exists() else ():
+            data = directory / "data"
+            mtime = data.stat().st_mtime if data.exists() else directory.stat().st_mtime
+            if time.time() - mtime > _UPLOAD_TTL:
+                self._active.pop(directory.name, None)
+                shutil.rmtree(directory, ignore_errors=True)
 
 
 def unknown_upload_error(id: str) -> RegistryError:
@@ -153,8 +153,8 @@ def unknown_upload_error(id: str) -> RegistryError:
 
 
 def _hash_file(path: Path, algorithm: str) -> str:
-    found = hashlib.new(algorithm)
+    digest = hashlib.new(algorithm)
     with path.open("rb") as file:
-        while piece := file.read(_CHUNK_SIZE):
-            found.update(piece)
-    return found.hexdigest()
+        while chunk := file.read(_CHUNK_SIZE):
+            digest.update(chunk)
+    return digest.hexdigest()

@@ -117,10 +117,10 @@ class TarExtractor:
 
     def _ensure_directory(self, path: str) -> int:
         """Return a cached descriptor for the directory `path`, creating it if necessary. Symlinks are resolved inside the root."""
-        known = self._directory_fds.pop(path, None)
-        if known is not None:
-            self._directory_fds[path] = known  # evict it last: callers hold it while opening another
-            return known
+        cached = self._directory_fds.pop(path, None)
+        if cached is not None:
+            self._directory_fds[path] = cached  # evict it last: callers hold it while opening another
+            return cached
         try:
             descriptor = open_in_root(self._root, path or ".", _DIRECTORY_FLAGS)
         except FileNotFoundError:
@@ -146,32 +146,32 @@ class TarExtractor:
 
     def _invalidate_cache(self, path: str) -> None:
         """Drop the cached descriptors and mtimes of `path` and its descendants, which are about to be replaced."""
-        below = path + "/"
-        for known in [p for p in self._directory_fds if p == path or p.startswith(below)]:
-            os.close(self._directory_fds.pop(known))
-        for known in [p for p in self._directory_mtimes if p == path or p.startswith(below)]:
-            del self._directory_mtimes[known]
+        prefix = path + "/"
+        for cached in [p for p in self._directory_fds if p == path or p.startswith(prefix)]:
+            os.close(self._directory_fds.pop(cached))
+        for cached in [p for p in self._directory_mtimes if p == path or p.startswith(prefix)]:
+            del self._directory_mtimes[cached]
 
     def _remove_existing(self, parent: int, base: str, path: str, *, folder: bool) -> bool:
         """Remove an existing entry named `base`. Return True if it is a directory that can be reused instead."""
         try:
-            there = os.stat(base, dir_fd=parent, follow_symlinks=False)
+            status = os.stat(base, dir_fd=parent, follow_symlinks=False)
         except FileNotFoundError:
             return False
-        is_folder = stat.S_ISDIR(there.st_mode)
-        if is_folder and folder:
+        is_dir = stat.S_ISDIR(status.st_mode)
+        if is_dir and folder:
             return True
-        if self._options.keep_kind and is_folder != folder:
+        if self._options.keep_kind and is_dir != folder:
             kinds = ("non-directory", "directory")
-            message = f'cannot overwrite {kinds[is_folder]} "/{path}" with {kinds[folder]} "/{path}"'
+            message = f'cannot overwrite {kinds[is_dir]} "/{path}" with {kinds[folder]} "/{path}"'
             raise InvalidArgument(message)
-        if is_folder:
+        if is_dir:
             self._invalidate_cache(path)
             from shutil import rmtree  # rarely needed; importing it costs as much as extracting 50 files
 
             rmtree(base, dir_fd=parent)
         else:
-            if stat.S_ISLNK(there.st_mode):
+            if stat.S_ISLNK(status.st_mode):
                 self._invalidate_cache(path)  # cached directories may have been resolved through it
             os.unlink(base, dir_fd=parent)
         return False
@@ -215,8 +215,8 @@ class TarExtractor:
         return True
 
     def _set_directory_metadata(self, path: str, entry: TarEntry) -> None:
-        folder = self._ensure_directory(path)
-        self._set_metadata(folder, entry)
+        directory = self._ensure_directory(path)
+        self._set_metadata(directory, entry)
         self._directory_mtimes.pop(path, None)
         self._directory_mtimes[path] = entry.mtime
 
@@ -251,11 +251,11 @@ class TarExtractor:
             raise InvalidArgument(f"the archive's entry {entry.name!r} is a hard link to nothing")
         target = parts.pop()
         try:
-            folder = open_in_root(self._root, "/".join(parts) or ".", _DIRECTORY_FLAGS)
+            directory = open_in_root(self._root, "/".join(parts) or ".", _DIRECTORY_FLAGS)
             try:
-                os.link(target, base, src_dir_fd=folder, dst_dir_fd=parent, follow_symlinks=False)
+                os.link(target, base, src_dir_fd=directory, dst_dir_fd=parent, follow_symlinks=False)
             finally:
-                os.close(folder)
+                os.close(directory)
         except (FileNotFoundError, NotADirectoryError):
             raise InvalidArgument(
                 f"the archive's entry {entry.name!r} is a hard link to {entry.link!r}, which is not there"
@@ -275,8 +275,8 @@ class TarExtractor:
 
     def _set_special_file_metadata(self, node: int, entry: TarEntry) -> None:
         """Set a special file's metadata through a descriptor, because a running container may have replaced it, even with a hard link."""
-        there = os.fstat(node)
-        if stat.S_IFMT(there.st_mode) != _SPECIAL_FILE_TYPES.get(entry.type, stat.S_IFLNK) or there.st_nlink != 1:
+        status = os.fstat(node)
+        if stat.S_IFMT(status.st_mode) != _SPECIAL_FILE_TYPES.get(entry.type, stat.S_IFLNK) or status.st_nlink != 1:
             raise InvalidArgument(f"{entry.name!r} was replaced while it was being written: try again")
         path = f"/proc/self/fd/{node}"
         os.chown(path, *(self._options.owner or (entry.uid, entry.gid)))
@@ -312,10 +312,10 @@ def split_member_name(name: str) -> list[str]:
 
 def _is_whiteout(parent: int, base: str) -> bool:
     try:
-        there = os.stat(base, dir_fd=parent, follow_symlinks=False)
+        status = os.stat(base, dir_fd=parent, follow_symlinks=False)
     except FileNotFoundError:
         return False
-    return stat.S_ISCHR(there.st_mode) and there.st_rdev == 0
+    return stat.S_ISCHR(status.st_mode) and status.st_rdev == 0
 
 
 def _set_xattr(file: int, name: str, value: bytes) -> None:

@@ -56,22 +56,22 @@ class TarPacker:
         self._skip_contents_of = closed
         self._hard_links: dict[tuple[int, int], str] = {}
 
-    def pack_tree(self, folder: int, name: str) -> Iterator[TarChunk]:
-        """Pack the directory descriptor `folder` recursively as `name`. An empty `name` omits the directory's own entry."""
+    def pack_tree(self, dir_fd: int, name: str) -> Iterator[TarChunk]:
+        """Pack the directory descriptor `dir_fd` recursively as `name`. An empty `name` omits the directory's own entry."""
         if name:
-            yield encode_header(entry_from_stat(os.fstat(folder), name.rstrip("/") + "/", folder, ""))
+            yield encode_header(entry_from_stat(os.fstat(dir_fd), name.rstrip("/") + "/", dir_fd, ""))
         if name not in self._skip_contents_of:
-            yield from self._pack_children(folder, name.rstrip("/") + "/" if name else "")
+            yield from self._pack_children(dir_fd, name.rstrip("/") + "/" if name else "")
 
     def pack_path(self, parent: int, base: str, name: str) -> Iterator[TarChunk]:
         """Pack the entry `base` of the directory `parent` as `name`, recursively if it is a directory."""
         yield from self._pack_entry(parent, base, name)
 
-    def _pack_children(self, folder: int, prefix: str) -> Iterator[TarChunk]:
-        if self._whiteouts and prefix and _read_xattr(folder, OPAQUE_XATTR) == b"y":
+    def _pack_children(self, dir_fd: int, prefix: str) -> Iterator[TarChunk]:
+        if self._whiteouts and prefix and _read_xattr(dir_fd, OPAQUE_XATTR) == b"y":
             yield encode_header(TarEntry(prefix + OPAQUE_WHITEOUT, mode=0))
-        for base in sorted(os.listdir(folder)):
-            yield from self._pack_entry(folder, base, prefix + base)
+        for base in sorted(os.listdir(dir_fd)):
+            yield from self._pack_entry(dir_fd, base, prefix + base)
 
     def _pack_entry(self, parent: int, base: str, name: str) -> Iterator[TarChunk]:
         try:
@@ -79,21 +79,19 @@ class TarPacker:
         except FileNotFoundError:
             return  # deleted concurrently by a running container
         if self._whiteouts and stat.S_ISCHR(status.st_mode) and status.st_rdev == 0:
-            folder, _, last = name.rpartition("/")
-            yield encode_header(
-                TarEntry(f"{folder}/{WHITEOUT_PREFIX}{last}" if folder else WHITEOUT_PREFIX + last, mode=0)
-            )
+            head, _, last = name.rpartition("/")
+            yield encode_header(TarEntry(f"{head}/{WHITEOUT_PREFIX}{last}" if head else WHITEOUT_PREFIX + last, mode=0))
         elif stat.S_ISDIR(status.st_mode):
             yield from self._pack_directory(parent, base, name)
         elif stat.S_IFMT(status.st_mode) in _ENTRY_TYPES:
             yield from self._pack_non_directory(parent, base, name, status)
 
     def _pack_directory(self, parent: int, base: str, name: str) -> Iterator[TarChunk]:
-        folder = os.open(base, _DIRECTORY_FLAGS, dir_fd=parent)
+        dir_fd = os.open(base, _DIRECTORY_FLAGS, dir_fd=parent)
         try:
-            yield from self.pack_tree(folder, name)
+            yield from self.pack_tree(dir_fd, name)
         finally:
-            os.close(folder)
+            os.close(dir_fd)
 
     def _pack_non_directory(self, parent: int, base: str, name: str, status: os.stat_result) -> Iterator[TarChunk]:
         key = (status.st_dev, status.st_ino)
@@ -113,16 +111,16 @@ class TarPacker:
             os.close(file)
 
     def _pack_file(self, file: int, entry: TarEntry) -> Iterator[TarChunk]:
-        found = sparse_files.find_data_segments(file, entry.size) if self._sparse else None
-        if found is None:
+        segments = sparse_files.find_data_segments(file, entry.size) if self._sparse else None
+        if segments is None:
             yield encode_header(entry)
             yield from read_file_content(file, entry.size)
             yield padding(entry.size)
             return
-        yield encode_header(entry._replace(segments=found))
-        for offset, length in found:
+        yield encode_header(entry._replace(segments=segments))
+        for offset, length in segments:
             yield from _read_range(file, offset, length)
-        yield padding(sum(length for _, length in found))
+        yield padding(sum(length for _, length in segments))
 
 
 def assemble_archive(chunks: Iterator[TarChunk]) -> Iterator[bytes]:
@@ -151,9 +149,9 @@ def read_file_content(file: int, size: int) -> Iterator[TarChunk]:
 
     Holes are yielded as zero views without being read.
     """
-    found = sparse_files.find_data_segments(file, size)
+    segments = sparse_files.find_data_segments(file, size)
     position = 0
-    for offset, length in [(0, size)] if found is None else found:
+    for offset, length in [(0, size)] if segments is None else segments:
         yield from hole_views(offset - position)
         yield from _read_range(file, offset, length)
         position = offset + length

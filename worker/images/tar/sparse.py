@@ -65,25 +65,25 @@ def parse_gnu_map(header: bytes, read: ReadFunction, number: Callable[[bytes], i
 
 def merge_pax_records(records: Iterable[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
     """Return pax records by key. The repeated per-segment keys of format 0.0 are merged into a format 0.1 map."""
-    found: dict[bytes, bytes] = {}
+    merged: dict[bytes, bytes] = {}
     numbers = []
     for key, value in records:
         if key in (_PAX_PREFIX + b"offset", _PAX_PREFIX + b"numbytes"):
             numbers.append(value)
         else:
-            found[key] = value
-    return {**found, _PAX_MAP_KEY: b",".join(numbers)} if numbers else found
+            merged[key] = value
+    return {**merged, _PAX_MAP_KEY: b",".join(numbers)} if numbers else merged
 
 
 def parse_pax_map(records: Mapping[bytes, bytes], read: ReadFunction) -> SparseMap | None:
     """Parse a pax map, or return None if the member is not sparse. A format 1.0 map is read from the start of the data."""
-    told = {key[len(_PAX_PREFIX) :]: value for key, value in records.items() if key.startswith(_PAX_PREFIX)}
-    if not told:
+    fields = {key[len(_PAX_PREFIX) :]: value for key, value in records.items() if key.startswith(_PAX_PREFIX)}
+    if not fields:
         return None
-    size = _parse_decimal(told.get(b"realsize") or told.get(b"size") or b"")
-    listed = (_parse_decimal(text) for text in told.get(b"map", b"").split(b",") if text)
+    size = _parse_decimal(fields.get(b"realsize") or fields.get(b"size") or b"")
+    listed = (_parse_decimal(text) for text in fields.get(b"map", b"").split(b",") if text)
     return _validate_map(
-        _read_leading_map(read) if told.get(b"major") == b"1" else [*listed], size, told.get(b"name", b"")
+        _read_leading_map(read) if fields.get(b"major") == b"1" else [*listed], size, fields.get(b"name", b"")
     )
 
 

@@ -119,14 +119,14 @@ class _EntryData:
     def read_sparse_map(self, entry: TarEntry, header: bytes, records: dict[bytes, bytes]) -> TarEntry:
         """Read the sparse map and return the entry with its expanded size. Later reads include the holes."""
         if header[156:157] == _SPARSE:
-            found = sparse.parse_gnu_map(header, self._source.read, _parse_number)
+            layout = sparse.parse_gnu_map(header, self._source.read, _parse_number)
         else:
-            found = sparse.parse_pax_map(records, self._read) or SparseMap([(0, entry.size)], entry.size)
-        if found.stored_size != self._remaining:
+            layout = sparse.parse_pax_map(records, self._read) or SparseMap([(0, entry.size)], entry.size)
+        if layout.stored_size != self._remaining:
             raise InvalidArgument(f"the archive's sparse file {entry.name!r} has more or less data than its map says")
-        self._sparse = found
-        name = _decode_name(found.name) if found.name else entry.name
-        return entry._replace(name=name, size=found.size, segments=found.segments)
+        self._sparse = layout
+        name = _decode_name(layout.name) if layout.name else entry.name
+        return entry._replace(name=name, size=layout.size, segments=layout.segments)
 
     def views(self) -> Iterator[memoryview]:
         """Yield the data. Holes in a sparse file are slices of `sparse.ZERO_VIEW`."""
@@ -239,10 +239,10 @@ def _decode_name(name: bytes) -> str:
 
 
 def _parse_bounded_field(records: dict[bytes, bytes], key: bytes, digits: bytes, limit: int) -> int:
-    given = records.get(key)
-    if given and not given.isdigit():
+    override = records.get(key)
+    if override and not override.isdigit():
         raise InvalidArgument(f"the archive's extended header has no number for {key.decode()!r}")
-    value = int(given) if given else _parse_number(digits)
+    value = int(override) if override else _parse_number(digits)
     if not 0 <= value <= limit:
         raise InvalidArgument(f"the archive has an impossible {key.decode()}: {value}")
     return value

@@ -41,7 +41,7 @@ class ClusterAttachments:
         return list(self._networks_by_container)
 
     def network_ids(self) -> set[str]:
-        return {network_id for held in self._networks_by_container.values() for network_id in held}
+        return {network_id for ids in self._networks_by_container.values() for network_id in ids}
 
     def restore(self, container_id: str, network_ids: Iterable[str]) -> None:
         """Record attachments made by a previous daemon."""
@@ -49,27 +49,31 @@ class ClusterAttachments:
             if (network := self._catalog.get(network_id)) is not None and network.cluster:
                 self._networks_by_container.setdefault(container_id, set()).add(network_id)
 
-    async def attach(self, spec: SandboxSpec, wish: Attachment) -> Attachment:
+    async def attach(self, spec: SandboxSpec, attachment: Attachment) -> Attachment:
         """Allocate addresses from the control plane, register the network, and return the request with the network ID and addresses.
 
         Raises NotFound, Forbidden (not attachable, or address in use), Conflict (no free address) or Unavailable. After a
         failure, call `detach` or `detach_all` to release anything that was allocated.
         """
-        if self._is_local(wish.network):
-            return wish
+        if self._is_local(attachment.network):
+            return attachment
         async with self._detach_lock:  # a pending detach must not release the new attachment
-            self._pending_detaches = {owed for owed in self._pending_detaches if owed[0] != spec.container_id}
-        held = self._networks_by_container.setdefault(spec.container_id, set())
+            self._pending_detaches = {pair for pair in self._pending_detaches if pair[0] != spec.container_id}
+        attached = self._networks_by_container.setdefault(spec.container_id, set())
         try:
-            names = container_dns_names(spec, wish.settings)
-            place = await self._control_plane.attach(spec.container_id, wish.network, _requested_addresses(wish), names)
+            names = container_dns_names(spec, attachment.settings)
+            response = await self._control_plane.attach(
+                spec.container_id, attachment.network, _requested_addresses(attachment), names
+            )
         except BaseException:
             self._remove_if_empty(spec.container_id)
             raise
-        held.add(place.network.id)
-        await self._cluster.ensure_network(place.network)
-        settings = msgspec.structs.replace(wish.settings, ipam_config=_build_ipam_config(place.guest.addresses))
-        return Attachment(network=place.network.id, settings=settings)
+        attached.add(response.network.id)
+        await self._cluster.ensure_network(response.network)
+        settings = msgspec.structs.replace(
+            attachment.settings, ipam_config=_build_ipam_config(response.guest.addresses)
+        )
+        return Attachment(network=response.network.id, settings=settings)
 
     async def rename(self, spec: SandboxSpec, endpoints: Iterable[Endpoint]) -> None:
         """Publish the container's new DNS names. If the control plane is unreachable, other nodes keep the old names."""
@@ -94,14 +98,14 @@ class ClusterAttachments:
                     await self._retry_detaches()
 
     async def _retry_detaches(self) -> None:
-        for owed in tuple(self._pending_detaches):
+        for pair in tuple(self._pending_detaches):
             try:
-                await self._control_plane.detach(*owed)
+                await self._control_plane.detach(*pair)
             except Unavailable:
                 return
             except ShoalError as error:
-                log.warning("an address on a network could not be released", container=owed[0], error=str(error))
-            self._pending_detaches.discard(owed)
+                log.warning("an address on a network could not be released", container=pair[0], error=str(error))
+            self._pending_detaches.discard(pair)
 
     async def detach(self, container_id: str, network_id: str) -> None:
         """Release an attachment. Idempotent. A failure is retried in the background, and the next session also reports the release."""
@@ -131,8 +135,8 @@ class ClusterAttachments:
             self._networks_by_container.pop(container_id, None)
 
 
-def _requested_addresses(wish: Attachment) -> list[str]:
-    config = wish.settings.ipam_config or EndpointIPAMConfig()
+def _requested_addresses(attachment: Attachment) -> list[str]:
+    config = attachment.settings.ipam_config or EndpointIPAMConfig()
     return [address for address in (config.ipv4_address, config.ipv6_address) if address]
 
 

@@ -87,15 +87,21 @@ class ClusterNetworkManager:
         return next((n for n in self._catalog if n.id != model.id and find_overlap(subnets, n.subnets)), None)
 
     async def _register_network(self, model: Network) -> None:
-        known = self._catalog.get(model.id)
-        if known and (known.model.ipam, known.model.spec, known.model.vni) == (model.ipam, model.spec, model.vni):
+        existing = self._catalog.get(model.id)
+        if existing and (existing.model.ipam, existing.model.spec, existing.model.vni) == (
+            model.ipam,
+            model.spec,
+            model.vni,
+        ):
             return
-        if known:
-            await self._lifecycle.remove(known)
+        if existing:
+            await self._lifecycle.remove(existing)
         if other := self._find_overlapping(model):
-            what = "removed, but its containers have not ended yet" if other.cluster else "this node's own: remove it"
-            told = f"the subnet of the cluster's network {model.spec.name} is in use: network {other.name} is {what}"
-            raise Conflict(told, ("network", model.id))
+            state = "removed, but its containers have not ended yet" if other.cluster else "this node's own: remove it"
+            message = (
+                f"the subnet of the cluster's network {model.spec.name} is in use: network {other.name} is {state}"
+            )
+            raise Conflict(message, ("network", model.id))
         await self._lifecycle.add(LiveNetwork(model, cluster=True))
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
@@ -135,15 +141,15 @@ class ClusterNetworkManager:
         if network is not None and any(map(_uses_ingress, endpoints)):
             await self._bridges.set_up(network)
         mesh = self._build_mesh(network, endpoints)
-        wanted = plan_published_ports(endpoints, mesh)
-        await self._ingress.set_ports(wanted.fronts, mesh)
-        web = set(PROXY_PORTS.values()) if any(one.web for one in endpoints) else set()
-        self._firewall.set_listening_ports(wanted.relays.keys() | wanted.health.keys() | web)
-        await self._relays.set_ports(wanted.relays, mesh.own)
+        plan = plan_published_ports(endpoints, mesh)
+        await self._ingress.set_ports(plan.fronts, mesh)
+        web = set(PROXY_PORTS.values()) if any(endpoint.web for endpoint in endpoints) else set()
+        self._firewall.set_listening_ports(plan.relays.keys() | plan.health.keys() | web)
+        await self._relays.set_ports(plan.relays, mesh.own)
         await self._proxy.set_endpoints(
-            [one for one in endpoints if one.web], self._proxy_inputs, mesh.own, mesh.can_reach
+            [endpoint for endpoint in endpoints if endpoint.web], self._proxy_inputs, mesh.own, mesh.can_reach
         )
-        await self._health_ports.set_ports(wanted.health)
+        await self._health_ports.set_ports(plan.health)
         await self._tear_down_idle_ingress()
 
     async def _tear_down_idle_ingress(self) -> None:
@@ -157,7 +163,7 @@ class ClusterNetworkManager:
         users = (
             f"service {endpoint.service_name}"
             for endpoint in self._endpoints or ()
-            if any((one.protocol, one.published_port) == (protocol, port) for one in endpoint.ports)
+            if any((p.protocol, p.published_port) == (protocol, port) for p in endpoint.ports)
         )
         return next(users, "")
 
@@ -165,14 +171,14 @@ class ClusterNetworkManager:
         return next((n for n in self._catalog if n.cluster and n.model.spec.ingress and not n.removing), None)
 
     def _build_mesh(self, network: LiveNetwork | None, endpoints: Sequence[ServiceEndpoint]) -> IngressMesh:
-        here, showing = self._local_node().node_id, self._overlays.nodes_preserving_client_ip()
+        node_id, preserving = self._local_node().node_id, self._overlays.nodes_preserving_client_ip()
         backends = [backend for endpoint in endpoints if _uses_ingress(endpoint) for backend in endpoint.backends]
-        own = network.node_addresses if network is not None and network.node_addresses else ()
+        local = network.node_addresses if network is not None and network.node_addresses else ()
         return IngressMesh(
-            interface=network.options.interface if network is not None and own else "",
-            own=tuple(str(address.ip) for address in own),
-            here=frozenset(a for b in backends if b.node_id == here for a in backend_addresses(b)),
-            open=frozenset(a for b in backends if b.node_id in {here, *showing} for a in backend_addresses(b)),
+            interface=network.options.interface if network is not None and local else "",
+            own=tuple(str(address.ip) for address in local),
+            here=frozenset(a for b in backends if b.node_id == node_id for a in backend_addresses(b)),
+            open=frozenset(a for b in backends if b.node_id in {node_id, *preserving} for a in backend_addresses(b)),
         )
 
 
@@ -182,11 +188,11 @@ def _uses_ingress(endpoint: ServiceEndpoint) -> bool:
 
 
 def vips_by_network(endpoints: Iterable[ServiceEndpoint]) -> Mapping[str, Mapping[Frontend, Backends]]:
-    found: dict[str, dict[Frontend, Backends]] = {}
+    vips: dict[str, dict[Frontend, Backends]] = {}
     for endpoint in endpoints:
         if endpoint.vip:
-            found.setdefault(endpoint.network_id, {})[balance.vip_frontend(endpoint.vip)] = _ready_addresses(endpoint)
-    return found
+            vips.setdefault(endpoint.network_id, {})[balance.vip_frontend(endpoint.vip)] = _ready_addresses(endpoint)
+    return vips
 
 
 def _ready_addresses(endpoint: ServiceEndpoint) -> Backends:

@@ -56,8 +56,8 @@ class NetworkLifecycle:
 
 def _check_no_endpoints(network: LiveNetwork) -> None:
     if network.endpoints:
-        shown = (f'name:"{e.name}" id:"{e.endpoint_id[:12]}"' for e in network.inspect().containers.values())
+        labels = (f'name:"{e.name}" id:"{e.endpoint_id[:12]}"' for e in network.inspect().containers.values())
         raise Forbidden(
-            f"error while removing network: network {network.name} has active endpoints ({', '.join(shown)})",
+            f"error while removing network: network {network.name} has active endpoints ({', '.join(labels)})",
             ("network", network.id),
         )

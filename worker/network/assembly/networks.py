@@ -79,10 +79,10 @@ class LocalNetworks:
         self._records = NetworkRecords(settings)
         self._catalog = NetworkCatalog()
         self._threads = NamespaceThreads()
-        mark = f"{settings.nft_table}: "
+        prefix = f"{settings.nft_table}: "
         self._wireguard = WireGuardTunnel(settings, self._threads, plane.local_node)
-        overlays = Overlays(mark, self._threads, self._wireguard, plane.local_node)
-        self._bridges = Bridges(mark, self._threads, overlays)
+        overlays = Overlays(prefix, self._threads, self._wireguard, plane.local_node)
+        self._bridges = Bridges(prefix, self._threads, overlays)
         self._firewall = Firewall(settings.nft_table)
         self._anti_spoofing = AntiSpoofing(settings.nft_table)
         self._ports = HostPorts(self._describe_port_owner, self._yield_proxy_port)
@@ -103,8 +103,8 @@ class LocalNetworks:
         self._ingress = IngressPorts(f"{settings.nft_table}_svc", self._ports, self._threads)
         self._relays = RelaySupervisor(settings.state / "network")
         self._access_log = AccessLog(Path(settings.web_log), settings.state / "web.pipe") if settings.web_log else None
-        whose = partial(self._describe_port_publisher, "tcp")
-        self.web = WebProxy(settings.state / "web", settings.root / "web", whose, self._access_log)
+        port_owner = partial(self._describe_port_publisher, "tcp")
+        self.web = WebProxy(settings.state / "web", settings.root / "web", port_owner, self._access_log)
         self._health_ports = HealthPorts()
         self._lifecycle = NetworkLifecycle(self._records, self._catalog, self._bridges, self._firewall)
         self._cluster = ClusterNetworkManager(
@@ -135,7 +135,7 @@ class LocalNetworks:
         self.doctor = NetworkDoctor(
             self._threads,
             [
-                DeviceChecks(mark, self._catalog, self._bridges, overlays, self._threads).checks,
+                DeviceChecks(prefix, self._catalog, self._bridges, overlays, self._threads).checks,
                 InterfaceChecks(self._records, self._catalog, self._sandboxes, self._threads).checks,
                 self._rule_checks.checks,
                 ForeignFirewallChecks(self._catalog).checks,
@@ -153,7 +153,7 @@ class LocalNetworks:
         users = (
             f"container {record.spec.name}"
             for record in self._sandboxes.all()
-            if any((one.protocol, one.host_port) == (protocol, port) for one in record.ports)
+            if any((p.protocol, p.host_port) == (protocol, port) for p in record.ports)
         )
         return next(users, "") or self._cluster.describe_port_owner(protocol, port)
 
@@ -171,7 +171,7 @@ class LocalNetworks:
         self.preserves_client_ip = await self._threads.run(return_path.is_supported)
         self._records.create_directories()
         await self._dns.resolver.adopt()
-        works: tuple[tuple[Callable[[], Awaitable[None]], str], ...] = (
+        loops: tuple[tuple[Callable[[], Awaitable[None]], str], ...] = (
             (self._vips.run, "service addresses"),
             (partial(self._wireguard.run, self._sync_encrypted_networks), "encryption"),
             (self._dns.resolver.run, "resolver"),
@@ -181,7 +181,7 @@ class LocalNetworks:
             *([(self._access_log.run, "log of web addresses")] if self._access_log else []),
             (self._attachments.run, "places to give back"),
         )
-        for work, name in works:
+        for work, name in loops:
             self._stack.callback(group.create_task(supervise(name, work), name=name).cancel)
         for cluster in (False, True):
             for model in self._records.load_networks(cluster=cluster):
@@ -189,7 +189,7 @@ class LocalNetworks:
         self._add_predefined_networks()
         self._sandboxes.load()
         for record in self._sandboxes.all():
-            assigned = {wish.network for wish in record.spec.attachments} if record.spec.assigned else set()
+            assigned = {attachment.network for attachment in record.spec.attachments} if record.spec.assigned else set()
             self._attachments.restore(record.id, {endpoint.network_id for endpoint in record.endpoints} - assigned)
         self._publisher.restore_forwards(self._sandboxes.port_forwards())
         await self._rule_checks.rebuild()
@@ -219,20 +219,20 @@ class LocalNetworks:
         return network.id
 
     async def remove(self, network: str) -> None:
-        found = self._catalog.find(network)
-        if found.predefined:
-            raise Forbidden(f"{found.name} is a pre-defined network and cannot be removed", ("network", found.name))
-        if found.cluster:
-            raise Forbidden(f"network {found.name} belongs to the cluster: remove it there", ("network", found.name))
-        await self._lifecycle.remove(found)
-        self._publish_event("destroy", found)
+        live = self._catalog.find(network)
+        if live.predefined:
+            raise Forbidden(f"{live.name} is a pre-defined network and cannot be removed", ("network", live.name))
+        if live.cluster:
+            raise Forbidden(f"network {live.name} belongs to the cluster: remove it there", ("network", live.name))
+        await self._lifecycle.remove(live)
+        self._publish_event("destroy", live)
 
     def inspect(self, network: str) -> NetworkInspect:
         return self._catalog.find(network).inspect()
 
     def lookup(self, network: str) -> NetworkRef:
-        found = self._catalog.find(network)
-        return NetworkRef(found.id, found.name)
+        live = self._catalog.find(network)
+        return NetworkRef(live.id, live.name)
 
     def list(self) -> Sequence[NetworkInspect]:
         return [network.inspect() for network in self._catalog]
@@ -274,23 +274,23 @@ class LocalNetworks:
 
         Attachments are sequential, so a failure can be rolled back completely.
         """
-        places = [await self._attachments.attach(spec, wish) for wish in spec.attachments]
-        return msgspec.structs.replace(spec, attachments=tuple(places))
+        resolved = [await self._attachments.attach(spec, attachment) for attachment in spec.attachments]
+        return msgspec.structs.replace(spec, attachments=tuple(resolved))
 
     async def disconnect(self, container_id: str, network: str, *, force: bool = False) -> None:
-        found = self._catalog.find(network)
-        await self._sandboxes.disconnect(container_id, found)
-        await self._attachments.detach(container_id, found.id)
-        self._publish_event("disconnect", found, container_id)
-        self._schedule_cleanup([found])
+        live = self._catalog.find(network)
+        await self._sandboxes.disconnect(container_id, live)
+        await self._attachments.detach(container_id, live.id)
+        self._publish_event("disconnect", live, container_id)
+        self._schedule_cleanup([live])
 
-    def _schedule_cleanup(self, left: Iterable[LiveNetwork]) -> None:
+    def _schedule_cleanup(self, networks: Iterable[LiveNetwork]) -> None:
         """Schedule the removal of cluster networks that have no endpoints left.
 
         A short-lived attachment may never appear in this node's assignments, so no update from the managers would trigger the
         cleanup.
         """
-        idle = any(network.cluster and not network.endpoints for network in left)
+        idle = any(network.cluster and not network.endpoints for network in networks)
         if idle and self._needed_networks is not None and self._group is not None:
             self._group.create_task(self._try_remove_unused(self._needed_networks), name="networks that were left")
 
@@ -305,8 +305,8 @@ class LocalNetworks:
 
     def resolve_address(self, name: str, networks: Iterable[str]) -> str:
         """Return the first address of `name` on the networks with these IDs, or "" if it does not resolve."""
-        found = (address for network in networks for address in self._dns.addresses(network, name))
-        return next(found, "")
+        addresses = (address for network in networks for address in self._dns.addresses(network, name))
+        return next(addresses, "")
 
     async def open_socket(self, container_id: str, address: str) -> socket.socket:
         """Open an unconnected TCP socket in the container's namespace, for the IP version of `address`. Raises NotFound."""
@@ -314,12 +314,12 @@ class LocalNetworks:
         if sandbox is None:
             raise NotFound("the container has no network")
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
-        there = partial(namespaces.run_in, sandbox.path, partial(socket.socket, family))
-        return await self._threads.run(there, undo=socket.socket.close)
+        create = partial(namespaces.run_in, sandbox.path, partial(socket.socket, family))
+        return await self._threads.run(create, undo=socket.socket.close)
 
     def rename(self, container_id: str, name: str) -> None:
-        if (after := self._sandboxes.rename(container_id, name)) is not None and self._group is not None:
-            self._group.create_task(self._attachments.rename(after.spec, after.endpoints), name="new name of a guest")
+        if (record := self._sandboxes.rename(container_id, name)) is not None and self._group is not None:
+            self._group.create_task(self._attachments.rename(record.spec, record.endpoints), name="new name of a guest")
 
     def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
         self._sandboxes.set_links(container_id, links)
@@ -366,8 +366,8 @@ class LocalNetworks:
     def record_keys_sent(self, description: WireGuard | None) -> None:
         self._wireguard.keychain.record_keys_sent(description)
 
-    def rotate_keys(self, asked: int) -> None:
-        self._wireguard.keychain.rotate(asked)
+    def rotate_keys(self, rotations: int) -> None:
+        self._wireguard.keychain.rotate(rotations)
 
     async def _sync_encrypted_networks(self) -> None:
         await self._bridges.sync_peers(network for network in self._catalog if network.encrypted)
@@ -392,10 +392,10 @@ class LocalNetworks:
     async def diagnose(self, networks: Sequence[str], *, repair: bool) -> tuple[Sequence[str], Sequence[Difference]]:
         if not networks:
             return [], await self.doctor.run_checks(repair=repair)
-        found = {n.id: n.name for n in self._catalog if {n.id, n.name} & set(networks)}
-        differences = await self.doctor.run_checks(found, repair=repair)
-        known = [reference for reference in networks if reference in {*found, *found.values()}]
-        return known, [d for d in differences if d.network in ("", *found.values())]
+        names = {n.id: n.name for n in self._catalog if {n.id, n.name} & set(networks)}
+        differences = await self.doctor.run_checks(names, repair=repair)
+        existing = [reference for reference in networks if reference in {*names, *names.values()}]
+        return existing, [d for d in differences if d.network in ("", *names.values())]
 
     def stats(self, container_id: str) -> dict[str, dict[str, int]]:
         return self._sandboxes.stats(container_id)
@@ -414,9 +414,9 @@ class LocalNetworks:
         return Network(id=hex_id(), created_at=now, updated_at=now, spec=spec, ipam=ipam)
 
     def _add_predefined_networks(self) -> None:
-        known = {network.name for network in self._catalog}
+        existing = {network.name for network in self._catalog}
         for name, driver in options.PREDEFINED.items():
-            if name not in known:
+            if name not in existing:
                 spec = NetworkSpec(name=name, driver=driver, scope="local")
                 model = (
                     self._build_network(self._default_bridge_spec(spec))
@@ -427,7 +427,7 @@ class LocalNetworks:
                 self._catalog.add(LiveNetwork(model))
 
     def _default_bridge_spec(self, spec: NetworkSpec) -> NetworkSpec:
-        shown = {
+        defaults = {
             options.DEFAULT_BRIDGE: "true",
             options.ICC: "true",
             options.MASQUERADE: "true",
@@ -435,7 +435,7 @@ class LocalNetworks:
             options.BRIDGE_NAME: self._settings.bridge_name,
             MTU_OPTION: str(options.BRIDGE_MTU),
         }
-        return msgspec.structs.replace(spec, options=shown)
+        return msgspec.structs.replace(spec, options=defaults)
 
     def _check_bridge_name_free(self, network: LiveNetwork) -> None:
         for other in self._catalog:

@@ -20,7 +20,7 @@ Facts = dict[Resource, str]
 
 
 class DeviceChecks:
-    """Provides the device checks. `mark` is the alias prefix of the devices that this daemon owns."""
+    """Provides the device checks. This daemon's devices are identified by the prefix of their alias."""
 
     def __init__(
         self, mark: str, catalog: NetworkCatalog, bridges: Bridges, overlays: Overlays, threads: NamespaceThreads
@@ -65,39 +65,39 @@ class DeviceChecks:
     def _desired_tunnel_facts(self, network: LiveNetwork) -> Facts | None:
         if not network.index or not self._overlays.has_received_peers():
             return None
-        wanted = self._overlays.desired_state(network)
-        if (tunnel := wanted.tunnel) is None:
+        desired = self._overlays.desired_state(network)
+        if (tunnel := desired.tunnel) is None:
             return {}
-        words = (
+        details = (
             f"number {tunnel.vni} at port {tunnel.port} {_describe_source(tunnel.local, tunnel.link)}",
             f"MTU {tunnel.mtu}, up, on bridge {network.options.interface}",
         )
         return {
-            Resource(network.name, f"tunnel {tunnel.interface}"): ", ".join(words),
-            **_forwarding_facts(network, wanted.entries),
+            Resource(network.name, f"tunnel {tunnel.interface}"): ", ".join(details),
+            **_forwarding_facts(network, desired.entries),
         }
 
     def _expected_device_names(self) -> set[str]:
         """Return the names of all devices that may exist, including those being created or removed."""
-        realised = [network for network in self._catalog if network.index or _may_have_devices(network)]
-        return {network.options.interface for network in realised} | {overlays.tunnel_name(n) for n in realised}
+        active = [network for network in self._catalog if network.index or _may_have_devices(network)]
+        return {network.options.interface for network in active} | {overlays.tunnel_name(n) for n in active}
 
     def _expect_no_orphans(self) -> Facts:
         return {}
 
     def _find_orphans(self) -> Facts:
-        wanted = self._expected_device_names()
+        expected = self._expected_device_names()
         with NetlinkSocket() as sock:
-            found = [
+            orphans = [
                 link
                 for link in rtnl.list_links(sock)
-                if link.alias.startswith(self._alias_prefix) and link.name not in wanted
+                if link.alias.startswith(self._alias_prefix) and link.name not in expected
             ]
-        return {Resource("", f"{link.kind} {link.name}"): f"of {link.alias}" for link in found}
+        return {Resource("", f"{link.kind} {link.name}"): f"of {link.alias}" for link in orphans}
 
     async def _remove_orphans(self) -> None:
-        for thing in await self._threads.run(self._find_orphans):
-            await self._threads.run(partial(links.remove_link, thing.what.split()[1]))
+        for orphan in await self._threads.run(self._find_orphans):
+            await self._threads.run(partial(links.remove_link, orphan.what.split()[1]))
 
 
 def _may_have_devices(network: LiveNetwork) -> bool:
@@ -108,27 +108,27 @@ def _may_have_devices(network: LiveNetwork) -> bool:
 def _desired_bridge_facts(network: LiveNetwork) -> Facts | None:
     if not network.index:
         return None
-    wanted = bridges.build_bridge_spec(network, network.node_addresses)
+    spec = bridges.build_bridge_spec(network, network.node_addresses)
     return {
-        Resource(network.name, f"bridge {wanted.name}"): f"up, with MAC address {wanted.mac}" if wanted.exact else "up",
-        **{_address_resource(network, str(address)): PRESENT for address in wanted.addresses},
+        Resource(network.name, f"bridge {spec.name}"): f"up, with MAC address {spec.mac}" if spec.exact else "up",
+        **{_address_resource(network, str(address)): PRESENT for address in spec.addresses},
     }
 
 
 def _read_bridge(network: LiveNetwork) -> Facts:
     """Read the bridge's state. Users may add their own addresses, so extra ones count only if the bridge is marked `exact`."""
-    wanted = bridges.build_bridge_spec(network, network.node_addresses)
+    spec = bridges.build_bridge_spec(network, network.node_addresses)
     with NetlinkSocket() as sock:
-        found = rtnl.get_link(sock, wanted.name)
-        if found is None or found.kind != "bridge":
+        link = rtnl.get_link(sock, spec.name)
+        if link is None or link.kind != "bridge":
             return {}
-        addresses = [a for index, a in rtnl.list_prefixed_addresses(sock) if index == found.index]
-    state = "up" if found.up else "down"
-    word = f"{state}, with MAC address {found.mac}" if wanted.exact else state
-    shown = [str(address) for address in addresses if wanted.exact or address in wanted.addresses]
+        addresses = [a for index, a in rtnl.list_prefixed_addresses(sock) if index == link.index]
+    state = "up" if link.up else "down"
+    description = f"{state}, with MAC address {link.mac}" if spec.exact else state
+    relevant = [str(address) for address in addresses if spec.exact or address in spec.addresses]
     return {
-        Resource(network.name, f"bridge {wanted.name}"): word,
-        **{_address_resource(network, a): PRESENT for a in shown},
+        Resource(network.name, f"bridge {spec.name}"): description,
+        **{_address_resource(network, a): PRESENT for a in relevant},
     }
 
 
@@ -144,12 +144,12 @@ def _read_tunnel(network: LiveNetwork) -> Facts:
             return {}
         entries = forwarding.read_entries(sock, link.index)
         master = rtnl.link_names(sock).get(link.master, "none")
-    _, vni, port, local, below = device
-    words = (
-        f"number {vni} at port {port} {_describe_source(local, below)}",
+    _, vni, port, local, parent = device
+    details = (
+        f"number {vni} at port {port} {_describe_source(local, parent)}",
         f"MTU {link.mtu}, {'up' if link.up else 'down'}, on bridge {master}",
     )
-    return {Resource(network.name, f"tunnel {name}"): ", ".join(words), **_forwarding_facts(network, entries)}
+    return {Resource(network.name, f"tunnel {name}"): ", ".join(details), **_forwarding_facts(network, entries)}
 
 
 def _describe_source(local: str, link: int) -> str:
@@ -164,5 +164,5 @@ def _forwarding_facts(network: LiveNetwork, entries: ForwardingEntries) -> Facts
         f"forwarding entry of {mac} in {name}": f"to {host}" if host else "known to the tunnel without its bridge"
         for mac, host in entries.fdb.items()
     }
-    neighbours = {f"neighbour entry of {ip} in {name}": mac for ip, mac in entries.neighbours.items()}
-    return {Resource(network.name, what): word for what, word in (fdb | neighbours).items()}
+    neighbors = {f"neighbour entry of {ip} in {name}": mac for ip, mac in entries.neighbours.items()}
+    return {Resource(network.name, subject): state for subject, state in (fdb | neighbors).items()}

@@ -62,11 +62,12 @@ class DnsChecks:
         return {self._records_resource(network): _IN_SYNC for network in self._dns.checksums()}
 
     async def _read_sync_state(self) -> Facts | None:
-        found, wanted = await self._dns.resolver.fetch_checksums(), self._dns.checksums()
-        if found is None:
+        observed, desired = await self._dns.resolver.fetch_checksums(), self._dns.checksums()
+        if observed is None:
             return None
         return {
-            self._records_resource(n): _IN_SYNC if wanted.get(n) == sum else _OUT_OF_SYNC for n, sum in found.items()
+            self._records_resource(n): _IN_SYNC if desired.get(n) == sum else _OUT_OF_SYNC
+            for n, sum in observed.items()
         }
 
     def _records_resource(self, network_id: str) -> Resource:
@@ -88,7 +89,7 @@ def _own_address(endpoint: Endpoint) -> str:
     return str(ip_interface(endpoint.ipv4 or endpoint.ipv6).ip)
 
 
-def _query_own_name(thing: Resource, endpoint: Endpoint, network: LiveNetwork) -> Facts:
+def _query_own_name(resource: Resource, endpoint: Endpoint, network: LiveNetwork) -> Facts:
     """Query the resolver for the container's own name, from the calling thread's namespace."""
     kind = wire.A if endpoint.ipv4 else wire.AAAA
     name = wire.encode_name(f"{endpoint.dns_names[0]}.{network.name}")
@@ -98,7 +99,11 @@ def _query_own_name(thing: Resource, endpoint: Endpoint, network: LiveNetwork) -
         for _ in range(QUERY_ATTEMPTS):
             with suppress(OSError):
                 sock.sendto(query, (EMBEDDED_DNS_ADDRESS, 53))
-                answer = sock.recv(65535)
-                own = wire.address_record(_own_address(endpoint))[1]
-                return {thing: _own_address(endpoint) if own in answer else f"another one (rcode {wire.rcode(answer)})"}
+                response = sock.recv(65535)
+                expected = wire.address_record(_own_address(endpoint))[1]
+                return {
+                    resource: _own_address(endpoint)
+                    if expected in response
+                    else f"another one (rcode {wire.rcode(response)})"
+                }
     return {}

@@ -56,17 +56,17 @@ class NetworkDoctor:
         Cached results are discarded first.
         """
         self._verified_tables.clear()
-        wanted = [c for c in self._current_checks() if networks is None or c.networks & set(networks)]
+        checks = [c for c in self._current_checks() if networks is None or c.networks & set(networks)]
         if repair:  # sequential: a port needs its bridge repaired first
-            found = [await self._run_check(check, repair=True) for check in wanted]
+            results = [await self._run_check(check, repair=True) for check in checks]
         else:
-            free = asyncio.Semaphore(MAX_CONCURRENT_CHECKS)
-            found = await asyncio.gather(*(self._run_check_limited(check, free) for check in wanted))
-        return [difference for differences in found for difference in differences]
+            slots = asyncio.Semaphore(MAX_CONCURRENT_CHECKS)
+            results = await asyncio.gather(*(self._run_check_limited(check, slots) for check in checks))
+        return [difference for differences in results for difference in differences]
 
     async def run(self) -> None:
         """Run the automatic checks forever. The scan speeds up at startup and after it finds a difference."""
-        hurry = True
+        fast = True
         await asyncio.sleep(STARTUP_DELAY)
         while True:
             checks = [check for check in self._current_checks() if check.automatic]
@@ -76,15 +76,15 @@ class NetworkDoctor:
             self._unrepaired = {
                 check.name: self._unrepaired[check.name] for check in checks if check.name in self._unrepaired
             }
-            pause = MIN_CHECK_INTERVAL if hurry else max(MIN_CHECK_INTERVAL, SCAN_PERIOD / (len(checks) + 1))
-            hurry = False
-            await asyncio.sleep(pause)
+            interval = MIN_CHECK_INTERVAL if fast else max(MIN_CHECK_INTERVAL, SCAN_PERIOD / (len(checks) + 1))
+            fast = False
+            await asyncio.sleep(interval)
             for check in checks:
-                hurry = bool(await self._run_check(check, repair=True)) or hurry
-                await asyncio.sleep(MIN_CHECK_INTERVAL if hurry else pause)
+                fast = bool(await self._run_check(check, repair=True)) or fast
+                await asyncio.sleep(MIN_CHECK_INTERVAL if fast else interval)
 
-    async def _run_check_limited(self, check: Check, free: asyncio.Semaphore) -> list[Difference]:
-        async with free:
+    async def _run_check_limited(self, check: Check, slots: asyncio.Semaphore) -> list[Difference]:
+        async with slots:
             return await self._run_check(check, repair=False)
 
     def _current_checks(self) -> Iterator[Check]:
@@ -94,74 +94,74 @@ class NetworkDoctor:
     async def _run_check(self, check: Check, *, repair: bool) -> list[Difference]:
         """Run one check and optionally repair it. An error in the check is reported as a difference."""
         try:
-            wrong = await self._confirmed_differences(check)
-            if not wrong:
+            drift = await self._confirmed_differences(check)
+            if not drift:
                 self._unrepaired.pop(check.name, None)
-            if not wrong or not repair:
-                return [make_difference(thing, text) for thing, text in wrong.items()]
+            if not drift or not repair:
+                return [make_difference(resource, text) for resource, text in drift.items()]
             await check.repair()
-            left = await self._confirmed_differences(check)
+            remaining = await self._confirmed_differences(check)
         except (ShoalError, OSError) as error:
             if repair:
                 self._unrepaired[check.name] = 1
-            thing = Resource("", check.name)
-            return [make_difference(thing, f"{check.name} cannot be examined: {error}")]
-        self._unrepaired[check.name] = len(left)
-        self._record_repairs(check, {thing: text for thing, text in wrong.items() if thing not in left})
-        return [make_difference(thing, text, repaired=thing not in left) for thing, text in wrong.items()]
+            resource = Resource("", check.name)
+            return [make_difference(resource, f"{check.name} cannot be examined: {error}")]
+        self._unrepaired[check.name] = len(remaining)
+        self._record_repairs(check, {resource: text for resource, text in drift.items() if resource not in remaining})
+        return [make_difference(resource, text, repaired=resource not in remaining) for resource, text in drift.items()]
 
     def _record_repairs(self, check: Check, repaired: dict[Resource, str]) -> None:
         self.repairs[check.name.split()[0]] += len(repaired)
-        for thing, text in [*repaired.items()][:MAX_LOGGED_DIFFERENCES]:
-            log.warning("the network was repaired", network=thing.network, difference=text)
+        for resource, text in [*repaired.items()][:MAX_LOGGED_DIFFERENCES]:
+            log.warning("the network was repaired", network=resource.network, difference=text)
         if len(repaired) > MAX_LOGGED_DIFFERENCES:
             log.warning("the network was repaired", check=check.name, more=len(repaired) - MAX_LOGGED_DIFFERENCES)
 
     async def _confirmed_differences(self, check: Check) -> dict[Resource, str]:
         """Return the differences that persist over two comparisons, or over more while the desired state keeps changing."""
-        before, wrong = await self._compare_once(check)
+        previous, drift = await self._compare_once(check)
         for _ in range(MAX_RECHECKS):
-            if not wrong:
+            if not drift:
                 return {}
             await asyncio.sleep(RECHECK_DELAY)
-            wanted, again = await self._compare_once(check)
-            wrong = {thing: text for thing, text in again.items() if thing in wrong}
-            if wanted == before:
+            desired, latest = await self._compare_once(check)
+            drift = {resource: text for resource, text in latest.items() if resource in drift}
+            if desired == previous:
                 break
-            before = wanted
-        return wrong
+            previous = desired
+        return drift
 
     async def _compare_once(self, check: Check) -> tuple[Facts | NftTable | None, dict[Resource, str]]:
-        wanted = check.wanted()
-        if wanted is None:
+        desired = check.wanted()
+        if desired is None:
             return None, {}
         self.comparison_count += 1
         try:
-            if isinstance(wanted, NftTable):
-                return wanted, await self._compare_table(check, wanted)
+            if isinstance(desired, NftTable):
+                return desired, await self._compare_table(check, desired)
             if check.ask is not None:
-                found = await check.ask()
-                return wanted, diff_facts(wanted, found) if found is not None else {}
-            return wanted, diff_facts(
-                wanted, await self._threads.run(partial(_run_in_check_namespace, check, check.read))
+                observed = await check.ask()
+                return desired, diff_facts(desired, observed) if observed is not None else {}
+            return desired, diff_facts(
+                desired, await self._threads.run(partial(_run_in_check_namespace, check, check.read))
             )
         except FileNotFoundError:
             if check.namespace is None or check.namespace.exists():
                 raise
             return None, {}  # the sandbox was closed in the meantime
 
-    async def _compare_table(self, check: Check, wanted: NftTable) -> dict[Resource, str]:
+    async def _compare_table(self, check: Check, table: NftTable) -> dict[Resource, str]:
         """Compare an nftables table. Skip reading it if neither the ruleset nor the desired table has changed since the last match."""
         generation = await self._threads.run(partial(_run_in_check_namespace, check, tables.ruleset_generation))
-        if self._verified_tables.get(check.name) == (generation, wanted):
+        if self._verified_tables.get(check.name) == (generation, table):
             return {}
-        should = await self._threads.run(partial(tables.desired_facts, wanted))
-        found = await self._threads.run(partial(_run_in_check_namespace, check, partial(tables.read_facts, wanted)))
-        wrong = diff_facts(should, found) if found else diff_facts(tables.existence_facts(wanted), found)
+        desired = await self._threads.run(partial(tables.desired_facts, table))
+        observed = await self._threads.run(partial(_run_in_check_namespace, check, partial(tables.read_facts, table)))
+        drift = diff_facts(desired, observed) if observed else diff_facts(tables.existence_facts(table), observed)
         self._verified_tables.pop(check.name, None)
-        if not wrong:
-            self._verified_tables[check.name] = (generation, wanted)
-        return wrong
+        if not drift:
+            self._verified_tables[check.name] = (generation, table)
+        return drift
 
 
 def _run_in_check_namespace(check: Check, read: Callable[[], T]) -> T:

@@ -22,25 +22,25 @@ class EncryptionChecks:
         self._sync_networks = mend
 
     def checks(self) -> Iterator[Check]:
-        if (wanted := self._wireguard.desired_device()) is not None:
+        if (spec := self._wireguard.desired_device()) is not None:
             yield Check(
-                name=f"wireguard device {wanted.name}",
+                name=f"wireguard device {spec.name}",
                 wanted=self._desired_facts,
-                read=partial(_read_device, wanted),
+                read=partial(_read_device, spec),
                 repair=self._repair,
             )
-        if (sealed := self._wireguard.desired_guard_table()) is not None:
-            yield Check(name=f"rules of table {sealed[0]}", wanted=self._desired_table, repair=self._repair)
+        if (guard := self._wireguard.desired_guard_table()) is not None:
+            yield Check(name=f"rules of table {guard[0]}", wanted=self._desired_table, repair=self._repair)
 
     def _desired_facts(self) -> Facts | None:
-        wanted = self._wireguard.desired_device()
-        if wanted is None:
+        spec = self._wireguard.desired_device()
+        if spec is None:
             return None
-        return _device_facts(wanted.name, True, wanted.mtu, wanted.config, wanted.addresses, owned=True)
+        return _device_facts(spec.name, True, spec.mtu, spec.config, spec.addresses, owned=True)
 
     def _desired_table(self) -> NftTable | None:
-        sealed = self._wireguard.desired_guard_table()
-        return NftTable(*sealed) if sealed else None
+        guard = self._wireguard.desired_guard_table()
+        return NftTable(*guard) if guard else None
 
     async def _repair(self) -> None:
         self._wireguard.invalidate()
@@ -48,24 +48,24 @@ class EncryptionChecks:
         await self._wireguard.prune()
 
 
-def _read_device(wanted: DeviceSpec) -> Facts:
-    found = device.read_device(wanted.name)
-    if found is None:
+def _read_device(spec: DeviceSpec) -> Facts:
+    observed = device.read_device(spec.name)
+    if observed is None:
         return {}
-    owned = found.config.private == wanted.config.private
-    return _device_facts(wanted.name, found.up, found.mtu, found.config, found.addresses, owned=owned)
+    owned = observed.config.private == spec.config.private
+    return _device_facts(spec.name, observed.up, observed.mtu, observed.config, observed.addresses, owned=owned)
 
 
 def _device_facts(
     name: str, up: bool, mtu: int, config: WireGuardConfig, addresses: Iterable[Address], *, owned: bool
 ) -> Facts:
-    words = (
+    details = (
         "up" if up else "down",
         f"MTU {mtu}",
         f"UDP port {config.port}",
         "with this node's key" if owned else "with another key",
     )
     peers = {f"peer {key} of {name}": f"allowed {remote.allowed}" for key, remote in config.remotes.items()}
-    own = {f"address {address} of {name}": PRESENT for address in addresses}
-    things = {f"device {name}": ", ".join(words), **own, **peers}
-    return {Resource("", what): word for what, word in things.items()}
+    local = {f"address {address} of {name}": PRESENT for address in addresses}
+    facts = {f"device {name}": ", ".join(details), **local, **peers}
+    return {Resource("", subject): state for subject, state in facts.items()}

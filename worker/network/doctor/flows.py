@@ -43,21 +43,21 @@ class FlowChecks:
         for container_id, path in self._vips.sandbox_namespaces():
             yield self._namespace_check(path, f"container {self._sandboxes.get_record(container_id).spec.name}")
 
-    def _namespace_check(self, path: Path | None, place: str) -> Check:
+    def _namespace_check(self, path: Path | None, owner: str) -> Check:
         return Check(
-            name=f"flows of {place}",
+            name=f"flows of {owner}",
             namespace=path,
             wanted=self._expect_no_flows,
-            read=partial(self._read_stale_flows, place),
+            read=partial(self._read_stale_flows, owner),
             repair=partial(self._delete_stale_flows, path),
         )
 
     def _expect_no_flows(self) -> Facts | None:
         return {} if self._overlays.has_received_peers() else None
 
-    def _read_stale_flows(self, place: str) -> Facts:
+    def _read_stale_flows(self, owner: str) -> Facts:
         return {
-            Resource(network.name, f"UDP flow to {address} in the connection table of {place}"): "to nobody"
+            Resource(network.name, f"UDP flow to {address} in the connection table of {owner}"): "to nobody"
             for network, address in self._stale_addresses()
         }
 
@@ -66,12 +66,12 @@ class FlowChecks:
         networks = [network for network in self._catalog if network.cluster]
         if not networks or conntrack.count_flows() > MAX_SCANNED_FLOWS:
             return []
-        known = self._assigned_addresses()
+        assigned = self._assigned_addresses()
         return [
             (network, str(address))
             for address in conntrack.udp_dnat_targets()
             for network in networks
-            if str(address) not in known and any(address in subnet for subnet in network.subnets)
+            if str(address) not in assigned and any(address in subnet for subnet in network.subnets)
         ]
 
     def _assigned_addresses(self) -> set[str]:

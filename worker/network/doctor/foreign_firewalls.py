@@ -38,45 +38,47 @@ class BlockingChain(msgspec.Struct, frozen=True):
 
     def blocks_network(self, network: BridgeRules) -> bool:
         versions = {"ip": {4}, "ip6": {6}}.get(self.family, {4, 6})
-        concerned = any(subnet.version in versions for subnet in network.subnets)
-        return concerned and not all(self._accepts_interface(way, network.interface) for way in ("iifname", "oifname"))
+        applies = any(subnet.version in versions for subnet in network.subnets)
+        return applies and not all(self._accepts_interface(key, network.interface) for key in ("iifname", "oifname"))
 
-    def _accepts_interface(self, way: str, interface: str) -> bool:
-        patterns = (re.search(rf'{way} "([^"]+)"', rule) for rule in self.rules if _ACCEPT_RULE.search(rule))
-        return any(found and fnmatchcase(interface, found[1]) for found in patterns)
+    def _accepts_interface(self, key: str, interface: str) -> bool:
+        patterns = (re.search(rf'{key} "([^"]+)"', rule) for rule in self.rules if _ACCEPT_RULE.search(rule))
+        return any(match and fnmatchcase(interface, match[1]) for match in patterns)
 
     def fix_command(self, interface: str) -> str:
         """Return the command that allows the bridge's traffic, for the tool that manages the chain."""
         if self.table == "firewalld":
             return f"firewall-cmd --permanent --zone=trusted --add-interface={interface} && firewall-cmd --reload"
-        ways = ("-i", "-o")
+        flags = ("-i", "-o")
         if self.table == "filter" and self.chain == "FORWARD":
             chain = "DOCKER-USER" if any("jump DOCKER-USER" in rule for rule in self.rules) else self.chain
-            program = "ip6tables" if self.family == "ip6" else "iptables"
-            return " && ".join(f"{program} -I {chain} {way} {interface} -j ACCEPT" for way in ways)
+            tool = "ip6tables" if self.family == "ip6" else "iptables"
+            return " && ".join(f"{tool} -I {chain} {flag} {interface} -j ACCEPT" for flag in flags)
         rule = f"nft insert rule {self.family} {self.table} {self.chain}"
-        return " && ".join(f"{rule} {way}ifname {interface} accept" for way in ("i", "o"))
+        return " && ".join(f"{rule} {flag}ifname {interface} accept" for flag in ("i", "o"))
 
 
 def parse_blocking_chains(listing: str) -> Iterator[BlockingChain]:
     """Yield the blocking chains in the nft listing of one table."""
-    family, table, chain, last = "", "", "", ""
-    ending: dict[str, str] = {}  # default verdict of each base chain
+    family, table, chain, current = "", "", "", ""
+    verdicts: dict[str, str] = {}  # default verdict of each base chain
     rules = []
     for line in map(str.strip, listing.splitlines()):
-        if opened := _TABLE.fullmatch(line):
-            family, table = opened[1], opened[2]
-        elif opened := _CHAIN.fullmatch(line):
-            chain = last = opened[1]
+        if match := _TABLE.fullmatch(line):
+            family, table = match[1], match[2]
+        elif match := _CHAIN.fullmatch(line):
+            chain = current = match[1]
         elif hook := _FORWARD.fullmatch(line):
-            ending[chain] = hook[1]
+            verdicts[chain] = hook[1]
         elif line == "}":
-            last = ""
-        elif last:
+            current = ""
+        elif current:
             rules.append(line)
-            if chain in ending and line.split()[0] in _DROP_VERDICTS:
-                ending[chain] = "drop"
-    yield from (BlockingChain(family, table, name, tuple(rules)) for name, end in ending.items() if end == "drop")
+            if chain in verdicts and line.split()[0] in _DROP_VERDICTS:
+                verdicts[chain] = "drop"
+    yield from (
+        BlockingChain(family, table, name, tuple(rules)) for name, verdict in verdicts.items() if verdict == "drop"
+    )
 
 
 class ForeignFirewallChecks:
@@ -97,12 +99,12 @@ class ForeignFirewallChecks:
 
 
 def _read_blocking_facts(name: str, network: BridgeRules) -> Facts:
-    what = FORWARDING_BLOCKED + " in chain {0.chain} of table {0.family} {0.table}"
-    why = "another program's, and `{}` lets containers through"
+    subject = FORWARDING_BLOCKED + " in chain {0.chain} of table {0.family} {0.table}"
+    hint = "another program's, and `{}` lets containers through"
     return {
-        Resource(name, what.format(obstacle)): why.format(obstacle.fix_command(network.interface))
-        for obstacle in _load_blocking_chains(os.stat("/proc/thread-self/ns/net").st_ino, ruleset_generation())
-        if obstacle.blocks_network(network)
+        Resource(name, subject.format(chain)): hint.format(chain.fix_command(network.interface))
+        for chain in _load_blocking_chains(os.stat("/proc/thread-self/ns/net").st_ino, ruleset_generation())
+        if chain.blocks_network(network)
     }
 
 
@@ -111,19 +113,19 @@ def _load_blocking_chains(namespace: int, generation: int) -> tuple[BlockingChai
     """Return the blocking chains in the calling thread's namespace. The arguments only serve as the cache key."""
     tables = _forwarding_tables(nft.apply_script("list chains\n"))
     return tuple(
-        obstacle for table in tables for obstacle in parse_blocking_chains(nft.apply_script(f"list table {table}\n"))
+        chain for table in tables for chain in parse_blocking_chains(nft.apply_script(f"list table {table}\n"))
     )
 
 
 def _forwarding_tables(chains: str) -> list[str]:
     """Return the tables that have a forward hook, given the output of `list chains`."""
-    table, wanted = "", []
+    table, tables = "", []
     for line in map(str.strip, chains.splitlines()):
-        if opened := _TABLE.fullmatch(line):
-            table = f"{opened[1]} {opened[2]}"
+        if match := _TABLE.fullmatch(line):
+            table = f"{match[1]} {match[2]}"
         elif _FORWARD.fullmatch(line):
-            wanted.append(table)
-    return wanted
+            tables.append(table)
+    return tables
 
 
 async def _skip_repair() -> None:

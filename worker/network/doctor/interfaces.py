@@ -63,41 +63,41 @@ class InterfaceChecks:
         )
 
     def _desired_ports(self, container_id: str) -> Facts | None:
-        if (wires := self._sandboxes.desired_interfaces(container_id)) is None:
+        if (specs := self._sandboxes.desired_interfaces(container_id)) is None:
             return None
-        return {self._port_resource(wire): f"up, on bridge {wire.bridge}" for wire in wires if not wire.macvlan}
+        return {self._port_resource(spec): f"up, on bridge {spec.bridge}" for spec in specs if not spec.macvlan}
 
     def _read_ports(self, record: SandboxRecord) -> Facts:
         with NetlinkSocket() as sock:
-            found = {link.name: link for link in rtnl.list_links(sock)}
+            links = {link.name: link for link in rtnl.list_links(sock)}
         facts = {}
-        for wire in self._sandboxes.desired_interfaces(record.id) or ():
-            if link := found.get(wire.endpoint.host_interface):
-                facts[self._port_resource(wire)] = f"{'up' if link.up else 'down'}, on bridge {link.master}"
+        for spec in self._sandboxes.desired_interfaces(record.id) or ():
+            if link := links.get(spec.endpoint.host_interface):
+                facts[self._port_resource(spec)] = f"{'up' if link.up else 'down'}, on bridge {link.master}"
         return facts
 
-    def _port_resource(self, wire: InterfaceSpec) -> Resource:
-        return self._resource(wire, f"port {wire.endpoint.host_interface}")
+    def _port_resource(self, spec: InterfaceSpec) -> Resource:
+        return self._resource(spec, f"port {spec.endpoint.host_interface}")
 
-    def _resource(self, wire: InterfaceSpec, what: str) -> Resource:
-        network = self._catalog.get(wire.endpoint.network_id)
-        return Resource(network.name if network else wire.endpoint.network_id, what)
+    def _resource(self, spec: InterfaceSpec, subject: str) -> Resource:
+        network = self._catalog.get(spec.endpoint.network_id)
+        return Resource(network.name if network else spec.endpoint.network_id, subject)
 
     def _desired_interfaces(self, container_id: str) -> Facts | None:
-        if (wires := self._sandboxes.desired_interfaces(container_id)) is None:
+        if (specs := self._sandboxes.desired_interfaces(container_id)) is None:
             return None
         name = self._sandboxes.get_record(container_id).spec.name
         facts = {}
-        for wire in wires:
-            endpoint = wire.endpoint
-            facts[self._interface_resource(wire, name)] = f"up, with MAC address {endpoint.mac} and MTU {wire.mtu}"
+        for spec in specs:
+            endpoint = spec.endpoint
+            facts[self._interface_resource(spec, name)] = f"up, with MAC address {endpoint.mac} and MTU {spec.mtu}"
             for address in map(str, endpoint.addresses):
-                facts[self._address_resource(wire, name, address)] = PRESENT
-        return facts | self._route_facts(wires, name, self._sandboxes.desired_routes(container_id))
+                facts[self._address_resource(spec, name, address)] = PRESENT
+        return facts | self._route_facts(specs, name, self._sandboxes.desired_routes(container_id))
 
     def _read_interfaces(self, record: SandboxRecord) -> Facts:
         """Read the interfaces and addresses that Shoal configured, ignoring any that the container added."""
-        name, wires = record.spec.name, self._sandboxes.desired_interfaces(record.id) or ()
+        name, specs = record.spec.name, self._sandboxes.desired_interfaces(record.id) or ()
         if not namespaces.is_pinned(self._records.namespace_path(record.id)):
             return {}  # closed in the meantime; the recheck will skip it
         with namespaces.run_in(self._records.namespace_path(record.id), NetlinkSocket) as sock:
@@ -105,27 +105,27 @@ class InterfaceChecks:
             addresses = {(index, str(address)) for index, address in rtnl.list_prefixed_addresses(sock)}
             gateways = [*rtnl.default_routes(sock)]
         facts = {}
-        for wire in wires:
-            if (link := links.get(wire.endpoint.interface)) is None:
+        for spec in specs:
+            if (link := links.get(spec.endpoint.interface)) is None:
                 continue
             state = "up" if link.up else "down"
-            facts[self._interface_resource(wire, name)] = f"{state}, with MAC address {link.mac} and MTU {link.mtu}"
-            for address in map(str, wire.endpoint.addresses):
+            facts[self._interface_resource(spec, name)] = f"{state}, with MAC address {link.mac} and MTU {link.mtu}"
+            for address in map(str, spec.endpoint.addresses):
                 if (link.index, address) in addresses:
-                    facts[self._address_resource(wire, name, address)] = PRESENT
-        named = {link.index: link.name for link in links.values()}
-        routes = [DefaultRoute(named.get(index, ""), gateway) for index, gateway in gateways]
-        return facts | self._route_facts(wires, name, routes)
+                    facts[self._address_resource(spec, name, address)] = PRESENT
+        names = {link.index: link.name for link in links.values()}
+        routes = [DefaultRoute(names.get(index, ""), gateway) for index, gateway in gateways]
+        return facts | self._route_facts(specs, name, routes)
 
-    def _interface_resource(self, wire: InterfaceSpec, name: str) -> Resource:
-        return self._resource(wire, f"interface {wire.endpoint.interface} of container {name}")
+    def _interface_resource(self, spec: InterfaceSpec, name: str) -> Resource:
+        return self._resource(spec, f"interface {spec.endpoint.interface} of container {name}")
 
-    def _address_resource(self, wire: InterfaceSpec, name: str, address: str) -> Resource:
-        return self._resource(wire, f"address {address} of container {name}")
+    def _address_resource(self, spec: InterfaceSpec, name: str, address: str) -> Resource:
+        return self._resource(spec, f"address {address} of container {name}")
 
-    def _route_facts(self, wires: Sequence[InterfaceSpec], name: str, routes: Sequence[DefaultRoute]) -> Facts:
+    def _route_facts(self, specs: Sequence[InterfaceSpec], name: str, routes: Sequence[DefaultRoute]) -> Facts:
         """Return facts for the default routes through interfaces that Shoal created."""
-        by_interface = {wire.endpoint.interface: wire for wire in wires}
+        by_interface = {spec.endpoint.interface: spec for spec in specs}
         return {
             self._resource(by_interface[r.interface], f"default route by {r.gateway} of container {name}"): r.interface
             for r in routes
@@ -133,14 +133,14 @@ class InterfaceChecks:
         }
 
     def _find_orphans(self) -> Facts:
-        known = {record.id for record in self._sandboxes.all()}
+        ids = {record.id for record in self._sandboxes.all()}
         return {
-            Resource("", f"namespace {name}"): PRESENT for name in self._records.list_namespaces() if name not in known
+            Resource("", f"namespace {name}"): PRESENT for name in self._records.list_namespaces() if name not in ids
         }
 
     async def _remove_orphans(self) -> None:
-        for thing in await self._threads.run(self._find_orphans):
-            path = self._records.namespace_path(thing.what.split()[1])
+        for orphan in await self._threads.run(self._find_orphans):
+            path = self._records.namespace_path(orphan.what.split()[1])
             await self._threads.run(partial(plumbing.close_sandbox, path, []))
 
 

@@ -17,8 +17,8 @@ from worker.network.services.ingress import IngressPorts
 from worker.network.services.vips import VipBalancer
 
 
-def _return_path_facts(thing: Resource, *, right: bool) -> Facts:
-    return {thing: "led back to whom it came from" if right else "not"} if return_path.is_supported() else {}
+def _return_path_facts(resource: Resource, *, right: bool) -> Facts:
+    return {resource: "led back to whom it came from" if right else "not"} if return_path.is_supported() else {}
 
 
 class RuleChecks:
@@ -65,14 +65,14 @@ class RuleChecks:
 
     def _return_path_checks(self) -> Iterator[Check]:
         for record, path, interface in self._sandboxes.ingress_sandboxes():
-            thing = Resource("", f"the way back to clients of container {record.spec.name}")
+            resource = Resource("", f"the way back to clients of container {record.spec.name}")
             yield Check(
-                name=thing.what,
+                name=resource.what,
                 networks=frozenset(endpoint.network_id for endpoint in record.endpoints),
                 namespace=path,
-                wanted=partial(_return_path_facts, thing, right=True),
-                read=lambda thing=thing, interface=interface: _return_path_facts(  # type: ignore[misc]
-                    thing, right=return_path.is_installed(interface)
+                wanted=partial(_return_path_facts, resource, right=True),
+                read=lambda resource=resource, interface=interface: _return_path_facts(  # type: ignore[misc]
+                    resource, right=return_path.is_installed(interface)
                 ),
                 repair=partial(self._sandboxes.install_return_path, record),
             )

@@ -54,21 +54,21 @@ def ruleset_generation() -> int:
 
 def parse_listing(listing: str, table: NftTable) -> dict[Resource, str]:
     """Parse an nft listing into one fact per table, chain, set, map, rule and element."""
-    found: dict[Resource, str] = {}
-    inside, number = "", 0
-    where = _describe_table(table)
+    facts: dict[Resource, str] = {}
+    block, number = "", 0
+    label = _describe_table(table)
     for line in _logical_lines(listing):
-        if opened := _BLOCK.fullmatch(line):
-            inside, number = f"{opened[1]} {opened[2]}", 0
-            found[Resource("", where if opened[1] == "table" else f"{inside} of {where}")] = PRESENT
+        if match := _BLOCK.fullmatch(line):
+            block, number = f"{match[1]} {match[2]}", 0
+            facts[Resource("", label if match[1] == "table" else f"{block} of {label}")] = PRESENT
         elif line.startswith(_ELEMENTS):
             for element in line.removeprefix(_ELEMENTS).removesuffix("}").split(","):
                 key, _, value = element.strip().partition(" : ")
-                found[Resource("", f"element {key} of {inside} in {where}")] = value
+                facts[Resource("", f"element {key} of {block} in {label}")] = value
         elif line not in ("", "}"):
             number += 1
-            found[Resource("", f"line {number} of {inside} in {where}")] = f"`{line}`"
-    return found
+            facts[Resource("", f"line {number} of {block} in {label}")] = f"`{line}`"
+    return facts
 
 
 def _describe_table(table: NftTable) -> str:
@@ -77,13 +77,13 @@ def _describe_table(table: NftTable) -> str:
 
 def _logical_lines(listing: str) -> Iterator[str]:
     """Yield the listing's lines, joining element lists that span several lines."""
-    begun = ""
+    pending = ""
     for line in map(str.strip, listing.splitlines()):
-        if begun or line.startswith(_ELEMENTS):
-            begun = f"{begun} {line}" if begun else line
+        if pending or line.startswith(_ELEMENTS):
+            pending = f"{pending} {line}" if pending else line
             if line.endswith("}"):
-                yield begun
-                begun = ""
+                yield pending
+                pending = ""
         else:
             yield line
 

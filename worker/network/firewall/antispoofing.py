@@ -84,7 +84,7 @@ def element_commands(name: str, endpoints: Iterable[Endpoint]) -> str:
     sets: dict[str, list[str]] = {}
     for element in _endpoint_elements(endpoints):
         sets.setdefault(element.set, []).append(element.text)
-    return "".join(f"add element bridge {name} {kind} {{ {', '.join(found)} }}\n" for kind, found in sets.items())
+    return "".join(f"add element bridge {name} {kind} {{ {', '.join(elements)} }}\n" for kind, elements in sets.items())
 
 
 def _endpoint_elements(endpoints: Iterable[Endpoint]) -> Iterator[_SetElement]:
@@ -95,8 +95,8 @@ def _endpoint_elements(endpoints: Iterable[Endpoint]) -> Iterator[_SetElement]:
         )
         yield _SetElement("ports", (port,))
         yield _SetElement("macs", (port, mac))
-        if usual := endpoint.derived_mac:
-            yield _SetElement("chosen", (port, _mac_value(usual)), mac)
+        if derived := endpoint.derived_mac:
+            yield _SetElement("chosen", (port, _mac_value(derived)), mac)
         for interface in endpoint.addresses:
             if interface.version == 4:
                 yield _SetElement("own4", (port, mac, _NftValue(str(interface.ip), interface.packed)))
@@ -111,12 +111,12 @@ def _mac_value(text: str) -> _NftValue:
 
 def _ipv6_addresses(endpoint: Endpoint) -> list[IPv6Address]:
     """Return the endpoint's IPv6 addresses, including the link-local address derived from its MAC address."""
-    own = [IPv6Address(interface.ip.packed) for interface in endpoint.addresses if interface.version == 6]
+    assigned = [IPv6Address(interface.ip.packed) for interface in endpoint.addresses if interface.version == 6]
     if not endpoint.ipv6:
-        return own
+        return assigned
     mac = _mac_value(endpoint.mac).packed
     local = bytes((mac[0] ^ 2, *mac[1:3], 0xFF, 0xFE, *mac[3:]))
-    return [*own, IPv6Address(b"\xfe\x80" + bytes(6) + local)]
+    return [*assigned, IPv6Address(b"\xfe\x80" + bytes(6) + local)]
 
 
 class AntiSpoofing:
@@ -155,9 +155,9 @@ class AntiSpoofing:
 
     def remove(self, endpoints: Iterable[Endpoint]) -> None:
         """Remove the endpoints from the table. Idempotent."""
-        gone = [self._endpoints.pop(e.host_interface) for e in endpoints if e.host_interface in self._endpoints]
-        if gone and self._supported:
-            self._send(nf.delete_element(nf.BRIDGE, self._name, e.set, e.packed) for e in _endpoint_elements(gone))
+        removed = [self._endpoints.pop(e.host_interface) for e in endpoints if e.host_interface in self._endpoints]
+        if removed and self._supported:
+            self._send(nf.delete_element(nf.BRIDGE, self._name, e.set, e.packed) for e in _endpoint_elements(removed))
 
     def _send(self, messages: Iterable[Message]) -> None:
         try:

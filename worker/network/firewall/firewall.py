@@ -145,7 +145,7 @@ def host_elements(name: str, hosts: Iterable[tuple[str, int]], verb: str = "add"
     by_version: dict[int, list[str]] = {}
     for address, port in sorted(hosts):
         by_version.setdefault(6 if ":" in address else 4, []).append(f"{address} . {port}")
-    return "".join(_element_command(verb, name, f"hosts{version}", found) for version, found in by_version.items())
+    return "".join(_element_command(verb, name, f"hosts{version}", items) for version, items in by_version.items())
 
 
 def _tunnel_ports(hosts: Iterable[tuple[str, int]]) -> set[int]:
@@ -190,8 +190,8 @@ class Firewall:
 
     def set_data_paths(self, hosts: frozenset[tuple[str, int]]) -> None:
         """Block container access to `hosts`, the (address, UDP port) of every node's data path."""
-        gone, new = self._data_paths - hosts, hosts - self._data_paths
-        if script := host_elements(self._name, gone, "delete") + host_elements(self._name, new):
+        removed, added = self._data_paths - hosts, hosts - self._data_paths
+        if script := host_elements(self._name, removed, "delete") + host_elements(self._name, added):
             script += f"flush set inet {self._name} tunnel_ports\n"
             script += _element_command("add", self._name, "tunnel_ports", _port_strings(_tunnel_ports(hosts)))
             self._nft.apply(script)
@@ -199,9 +199,9 @@ class Firewall:
 
     def set_listening_ports(self, ports: Collection[int]) -> None:
         """Set the TCP ports on which this node listens for services. Internal networks are blocked from them."""
-        gone, new = self._listening_ports.difference(ports), set(ports) - self._listening_ports
-        script = _element_command("delete", self._name, "served", _port_strings(gone))
-        if script := script + _element_command("add", self._name, "served", _port_strings(new)):
+        removed, added = self._listening_ports.difference(ports), set(ports) - self._listening_ports
+        script = _element_command("delete", self._name, "served", _port_strings(removed))
+        if script := script + _element_command("add", self._name, "served", _port_strings(added)):
             self._nft.apply(script)
             self._listening_ports = frozenset(ports)
 

@@ -43,36 +43,36 @@ class UdpLoopbackRelay:
                     self._upstream_socket(client).send(data)
 
     def _upstream_socket(self, client: Any) -> socket.socket:
-        way = self._upstreams.pop(client, None)
-        if way is None:
-            way = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
-            way.connect(("127.0.0.1", self._port))
-            self._loop.add_reader(way, self._relay_responses, way, client)
-        self._upstreams[client] = way
+        upstream = self._upstreams.pop(client, None)
+        if upstream is None:
+            upstream = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+            upstream.connect(("127.0.0.1", self._port))
+            self._loop.add_reader(upstream, self._relay_responses, upstream, client)
+        self._upstreams[client] = upstream
         if len(self._upstreams) > MAX_CLIENTS:
-            silent = self._upstreams.pop(next(iter(self._upstreams)))
-            self._loop.remove_reader(silent)
-            silent.close()
-        return way
+            oldest = self._upstreams.pop(next(iter(self._upstreams)))
+            self._loop.remove_reader(oldest)
+            oldest.close()
+        return upstream
 
-    def _relay_responses(self, way: socket.socket, client: Any) -> None:
+    def _relay_responses(self, upstream: socket.socket, client: Any) -> None:
         with suppress(OSError):  # no more data, or the port has no listener
             for _ in range(BATCH_SIZE):
-                self._socket.sendto(way.recv(MAX_DATAGRAM_SIZE), client)
+                self._socket.sendto(upstream.recv(MAX_DATAGRAM_SIZE), client)
 
 
 def _bind_ipv6_loopback(holder: socket.socket, port: int) -> socket.socket:
     """Bind a socket to [::1] on the port that `holder` reserves. SO_REUSEADDR is enabled only for the duration of the bind."""
-    made = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    sock = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     try:
-        _set_reuse_address(1, holder, made)
-        made.bind(("::1", port))
+        _set_reuse_address(1, holder, sock)
+        sock.bind(("::1", port))
     except OSError:
-        made.close()
+        sock.close()
         raise
     else:
-        _set_reuse_address(0, made)
-        return made
+        _set_reuse_address(0, sock)
+        return sock
     finally:
         _set_reuse_address(0, holder)
 

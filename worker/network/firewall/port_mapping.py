@@ -33,23 +33,23 @@ class PortPublisher:
         self._threads = threads
         self._active_forwards: set[PortForward] = set()
 
-    def reserve(self, wanted: Iterable[PortMapping], host_binding: str) -> tuple[PortMapping, ...]:
+    def reserve(self, mappings: Iterable[PortMapping], host_binding: str) -> tuple[PortMapping, ...]:
         """Reserve all of the host ports or none. `host_binding` is the default host address."""
-        wanted = tuple(wanted)
-        taken: dict[int, PortMapping] = {}
+        mappings = tuple(mappings)
+        reserved: dict[int, PortMapping] = {}
         try:
-            for number in sorted(range(len(wanted)), key=lambda number: _candidate_count(wanted[number])):
-                mapping = wanted[number]
+            for i in sorted(range(len(mappings)), key=lambda i: _candidate_count(mappings[i])):
+                mapping = mappings[i]
                 check_mapping(mapping)
-                where = msgspec.structs.replace(mapping, host_ip=_normalize_host_ip(mapping.host_ip or host_binding))
+                binding = msgspec.structs.replace(mapping, host_ip=_normalize_host_ip(mapping.host_ip or host_binding))
                 port = self._ports.reserve(
-                    where.protocol, _bind_addresses(where), where.host_port, where.last_host_port
+                    binding.protocol, _bind_addresses(binding), binding.host_port, binding.last_host_port
                 )
-                taken[number] = msgspec.structs.replace(where, host_port=port, last_host_port=0)
+                reserved[i] = msgspec.structs.replace(binding, host_port=port, last_host_port=0)
         except BaseException:
-            self.release(taken.values())
+            self.release(reserved.values())
             raise
-        return tuple(taken[number] for number in range(len(wanted)))
+        return tuple(reserved[i] for i in range(len(mappings)))
 
     def restore_reservations(self, ports: Iterable[PortMapping]) -> None:
         """Reserve the ports of an existing sandbox after a daemon restart."""
@@ -64,9 +64,9 @@ class PortPublisher:
         """Return all active port forwards."""
         return sorted(self._active_forwards, key=repr)
 
-    def restore_forwards(self, shown: Iterable[PortForward]) -> None:
+    def restore_forwards(self, forwards: Iterable[PortForward]) -> None:
         """Set the port forwards that the firewall should have, without applying them."""
-        self._active_forwards = set(shown)
+        self._active_forwards = set(forwards)
 
     async def flush_misrouted_flows(self) -> None:
         """Delete UDP flows that started while the firewall rules were missing. They would keep going to the host itself."""
@@ -82,13 +82,13 @@ class PortPublisher:
 
     async def _flush_udp_flows(self, withdrawn: Iterable[PortForward], published: Iterable[PortForward]) -> None:
         """Delete outdated UDP flows, so that a continuous sender reaches the port's current target and not the old address."""
-        gone = {port.address for port in withdrawn if port.protocol == "udp"}
-        led: dict[tuple[str, int], set[str]] = defaultdict(set)
+        stale = {port.address for port in withdrawn if port.protocol == "udp"}
+        targets: dict[tuple[str, int], set[str]] = defaultdict(set)
         for port in published:
             if port.protocol == "udp":
-                led[port.host_ip, port.host_port].add(port.address)
-        if gone or led:
-            await self._threads.run(partial(conntrack.delete_flows, gone, led))
+                targets[port.host_ip, port.host_port].add(port.address)
+        if stale or targets:
+            await self._threads.run(partial(conntrack.delete_flows, stale, targets))
 
 
 def _candidate_count(mapping: PortMapping) -> int:
@@ -115,16 +115,16 @@ def build_forwards(ports: Iterable[PortMapping], targets: ForwardTargets) -> lis
 
 def build_port_bindings(ports: Iterable[PortMapping], targets: ForwardTargets) -> dict[str, list[PortBinding] | None]:
     """Build NetworkSettings.Ports, listing only the bindings that have a target."""
-    found: dict[str, list[PortBinding] | None] = {}
+    by_port: dict[str, list[PortBinding] | None] = {}
     for port in ports:
-        shown = found.setdefault(f"{port.container_port}/{port.protocol}", []) or []
+        bindings = by_port.setdefault(f"{port.container_port}/{port.protocol}", []) or []
         for version in _ip_versions(port.host_ip):
             if version in targets:
-                shown.append(
+                bindings.append(
                     PortBinding(host_ip=port.host_ip or WILDCARD_ADDRESSES[version], host_port=str(port.host_port))
                 )
-        found[f"{port.container_port}/{port.protocol}"] = shown
-    return {key: shown or None for key, shown in found.items()}
+        by_port[f"{port.container_port}/{port.protocol}"] = bindings
+    return {key: bindings or None for key, bindings in by_port.items()}
 
 
 def _normalize_host_ip(text: str) -> str:

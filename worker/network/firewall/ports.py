@@ -28,9 +28,8 @@ _EPHEMERAL_ATTEMPTS = 20  # attempts to find a port that is free on all addresse
 
 class HostPorts:
     """Tracks the ports that this daemon publishes and the sockets that reserve them.
-
-    `user` describes a port's owner, such as "container web", or returns "" if unknown. `yielded` makes the daemon's own listener
-    give up a port and returns whether it did.
+    The first callback describes a port's owner, such as "container web", or returns "" if unknown. The second makes the daemon's
+    own listener give up a port and returns whether it did.
     """
 
     def __init__(self, user: Callable[[str, int], str], yielded: Callable[[str, int], bool]) -> None:
@@ -46,28 +45,28 @@ class HostPorts:
         Port 0 selects an ephemeral port, and `last` selects the first free port in a range. Raises InvalidArgument if an address
         is not local, and ShoalError with Docker's message if the port is in use.
         """
-        wanted = list(addresses)
-        refusal = None
+        hosts = list(addresses)
+        failure = None
         for candidate in _candidate_ports(port, last):
             if (protocol, candidate) in self._blocked:
-                refusal = _port_in_use_error(wanted[0], candidate, _USED_BY_SHOAL_HINT)
+                failure = _port_in_use_error(hosts[0], candidate, _USED_BY_SHOAL_HINT)
             else:
                 try:
-                    return self._reserve_all(protocol, wanted, candidate)
+                    return self._reserve_all(protocol, hosts, candidate)
                 except _PortInUse as error:
-                    refusal = error
-            if user := self._describe_owner(protocol, candidate):
-                refusal = _port_in_use_error(wanted[0], candidate, f" to {user}")
-        raise _port_in_use_error(wanted[0], f"{port}-{last}") if last > port or refusal is None else refusal
+                    failure = error
+            if owner := self._describe_owner(protocol, candidate):
+                failure = _port_in_use_error(hosts[0], candidate, f" to {owner}")
+        raise _port_in_use_error(hosts[0], f"{port}-{last}") if last > port or failure is None else failure
 
     def _reserve_all(self, protocol: str, addresses: list[str], port: int) -> int:
-        held: list[str] = []
+        reserved: list[str] = []
         try:
             for address in addresses:
                 port = self._reserve_one(protocol, address, port)
-                held.append(address)
+                reserved.append(address)
         except BaseException:
-            self.release(protocol, held, port)
+            self.release(protocol, reserved, port)
             raise
         return port
 
@@ -98,7 +97,7 @@ class HostPorts:
 
     def is_used_externally(self, protocol: str, port: int) -> bool:
         """Return whether a process other than Shoal has bound the port on any address."""
-        if any((held, number) == (protocol, port) for held, _, number in self._reservations):
+        if any((proto, number) == (protocol, port) for proto, _, number in self._reservations):
             return False
         for address in WILDCARD_ADDRESSES.values():
             try:
@@ -159,8 +158,8 @@ def check_mapping(mapping: PortMapping) -> None:
     """Validate the protocol and port numbers. Raises InvalidArgument or Unsupported."""
     if mapping.protocol not in _SOCKET_TYPES:
         raise Unsupported(f"protocol {mapping.protocol!r} cannot be published: tcp, udp and sctp can")
-    fits = 0 <= mapping.host_port < 65536 and 0 <= mapping.last_host_port < 65536
-    if not 0 < mapping.container_port < 65536 or not fits:
+    in_range = 0 <= mapping.host_port < 65536 and 0 <= mapping.last_host_port < 65536
+    if not 0 < mapping.container_port < 65536 or not in_range:
         raise InvalidArgument(f"invalid port mapping {mapping.host_port}:{mapping.container_port}: ports end at 65535")
 
 
@@ -204,6 +203,6 @@ class _PortInUse(ShoalError):
     """Signals that a port is in use. Docker returns status 500 for this, and clients match on the message."""
 
 
-def _port_in_use_error(address: str, port: int | str, holder: str = "") -> _PortInUse:
-    where = f"[{address}]" if ":" in address else address
-    return _PortInUse(f"Bind for {where}:{port} failed: port is already allocated{holder}")
+def _port_in_use_error(address: str, port: int | str, hint: str = "") -> _PortInUse:
+    host = f"[{address}]" if ":" in address else address
+    return _PortInUse(f"Bind for {host}:{port} failed: port is already allocated{hint}")

@@ -49,16 +49,16 @@ def delete_flows(backends: Collection[str], ports: PortTargets | None = None) ->
     """
     if not (backends or ports):
         return
-    gone, strays = {_pack_address(address) for address in backends}, _MisroutedFlows(ports or {})
-    questions = [*map(_reply_source_filter, gone), *strays.dump_filters()]
+    stale, misrouted = {_pack_address(address) for address in backends}, _MisroutedFlows(ports or {})
+    filters = [*map(_reply_source_filter, stale), *misrouted.dump_filters()]
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
-        found = [
+        matches = [
             (family, flow[_TUPLE_ORIG])
-            for family, flow in _dump_flows(sock, questions if len(questions) <= _MAX_FILTERED_DUMPS else _UNFILTERED)
-            if (_reply_source(family, flow) in gone and (_is_udp(flow) or not _has_seen_reply(flow)))
-            or strays.matches(family, flow)
+            for family, flow in _dump_flows(sock, filters if len(filters) <= _MAX_FILTERED_DUMPS else _UNFILTERED)
+            if (_reply_source(family, flow) in stale and (_is_udp(flow) or not _has_seen_reply(flow)))
+            or misrouted.matches(family, flow)
         ]
-        for family, original in found:
+        for family, original in matches:
             with suppress(FileNotFoundError):  # the flow has already expired
                 sock.send(Message(_DELETE, _HEADER.pack(family, 0, 0) + nested(_TUPLE_ORIG, original)))
 
@@ -68,29 +68,29 @@ class _MisroutedFlows:
 
     def __init__(self, ports: PortTargets) -> None:
         self._ports = {
-            (_pack_address(own) if own else b"", port.to_bytes(2)): {*map(_pack_address, led)}
-            for (own, port), led in ports.items()
+            (_pack_address(host) if host else b"", port.to_bytes(2)): {*map(_pack_address, targets)}
+            for (host, port), targets in ports.items()
         }
         with NetlinkSocket() as sock:
             self._local_addresses = {address.packed for _, address in rtnl.list_addresses(sock)} if ports else set()
 
     def dump_filters(self) -> Iterator[DumpFilter]:
         for port in {port for _, port in self._ports}:
-            sent = nested(
+            pattern = nested(
                 _TUPLE_PROTO, attribute(_PROTO_NUM, bytes([socket.IPPROTO_UDP])), attribute(_PROTO_DST_PORT, port)
             )
             for family in _SOURCE_ATTRIBUTE:
-                yield family, _tuple_filter(_TUPLE_ORIG, sent, _BY_PROTOCOL | _BY_DST_PORT)
+                yield family, _tuple_filter(_TUPLE_ORIG, pattern, _BY_PROTOCOL | _BY_DST_PORT)
 
     def matches(self, family: int, flow: Flow) -> bool:
-        asked, port = (
+        destination, port = (
             _tuple_address(flow, family, _TUPLE_ORIG, 1) or b"",
             _protocol_attributes(flow, _TUPLE_ORIG).get(_PROTO_DST_PORT, b""),
         )
-        led = self._ports.get((asked, port))
-        if led is None and (asked in self._local_addresses or ip_address(asked).is_loopback):
-            led = self._ports.get((b"", port))
-        return led is not None and _is_udp(flow) and _reply_source(family, flow) not in led
+        targets = self._ports.get((destination, port))
+        if targets is None and (destination in self._local_addresses or ip_address(destination).is_loopback):
+            targets = self._ports.get((b"", port))
+        return targets is not None and _is_udp(flow) and _reply_source(family, flow) not in targets
 
 
 def count_flows() -> int:
@@ -100,16 +100,16 @@ def count_flows() -> int:
 
 def udp_dnat_targets() -> set[IPv4Address | IPv6Address]:
     """Return the DNAT targets of all UDP flows in the calling thread's namespace."""
-    found = set()
+    targets = set()
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         for family, flow in _dump_flows(sock):
-            asked, answers = _tuple_address(flow, family, _TUPLE_ORIG, 1), _reply_source(family, flow)
-            if _is_udp(flow) and answers and answers != asked:
-                found.add(ip_address(answers))
-    return found
+            destination, source = _tuple_address(flow, family, _TUPLE_ORIG, 1), _reply_source(family, flow)
+            if _is_udp(flow) and source and source != destination:
+                targets.add(ip_address(source))
+    return targets
 
 
-def _dump_flows(sock: NetlinkSocket, questions: Iterable[DumpFilter] = _UNFILTERED) -> Iterator[tuple[int, Flow]]:
+def _dump_flows(sock: NetlinkSocket, filters: Iterable[DumpFilter] = _UNFILTERED) -> Iterator[tuple[int, Flow]]:
     """Yield (address family, flow) for each match. A flow that matches several filters is repeated.
 
     Each dump scans the table shared by all namespaces, which takes many milliseconds. Filtering in the kernel is still far
@@ -117,8 +117,8 @@ def _dump_flows(sock: NetlinkSocket, questions: Iterable[DumpFilter] = _UNFILTER
     """
     if not count_flows():
         return
-    for family, which in questions:
-        for payload in sock.dump(Message(_GET, _HEADER.pack(family, 0, 0) + which)):
+    for family, criteria in filters:
+        for payload in sock.dump(Message(_GET, _HEADER.pack(family, 0, 0) + criteria)):
             yield payload[0], parse_attributes(payload[4:])
 
 
@@ -129,10 +129,10 @@ def _reply_source_filter(address: bytes) -> DumpFilter:
     )
 
 
-def _tuple_filter(direction: int, like: bytes, by: int) -> bytes:
-    """Build a filter for flows whose tuple in `direction` matches `like` in the fields that the flags `by` select."""
-    parts = (u32(one, by if one == direction else 0) for one in (_TUPLE_ORIG, _TUPLE_REPLY))
-    return nested(direction, like) + nested(_FILTER, *parts)
+def _tuple_filter(direction: int, pattern: bytes, flags: int) -> bytes:
+    """Build a filter for flows whose tuple in `direction` matches the pattern in the fields that the flags select."""
+    parts = (u32(side, flags if side == direction else 0) for side in (_TUPLE_ORIG, _TUPLE_REPLY))
+    return nested(direction, pattern) + nested(_FILTER, *parts)
 
 
 def _reply_source(family: int, flow: Flow) -> bytes | None:

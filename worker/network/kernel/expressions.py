@@ -64,9 +64,9 @@ def delete_element(family: int, table: str, name: str, key: Sequence[bytes]) -> 
     return Message(_DELETE_ELEMENT, _element_body(family, table, name, key))
 
 
-def _element_body(family: int, table: str, name: str, key: Sequence[bytes], *more: bytes) -> bytes:
+def _element_body(family: int, table: str, name: str, key: Sequence[bytes], *extra: bytes) -> bytes:
     joined = b"".join(part + bytes(-len(part) % 4) for part in key)  # align each part to a register
-    element = nested(1, nested(1, attribute(1, joined)), *more)
+    element = nested(1, nested(1, attribute(1, joined)), *extra)
     return (
         struct.pack(">BBH", family, 0, 0) + string_attribute(1, table) + string_attribute(2, name) + nested(3, element)
     )
@@ -117,13 +117,13 @@ def read_ruleset(family: int, table: str) -> Iterator[tuple[bytes, ...]]:
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         for kind, parts in ((_GET_CHAIN, _CHAIN_ATTRIBUTES), (_GET_RULE, _RULE_ATTRIBUTES)):
             for payload in sock.dump(Message(kind, header + string_attribute(1, table))):
-                found = parse_attributes(payload[4:])
-                if found[1] == table.encode() + b"\0":
-                    yield tuple(found.get(part, b"") for part in parts)
+                attrs = parse_attributes(payload[4:])
+                if attrs[1] == table.encode() + b"\0":
+                    yield tuple(attrs.get(part, b"") for part in parts)
 
 
-def _compare(how: int, value: bytes) -> bytes:
-    return _expression("cmp", _be32_attribute(1, _REGISTER), _be32_attribute(2, how), nested(3, attribute(1, value)))
+def _compare(op: int, value: bytes) -> bytes:
+    return _expression("cmp", _be32_attribute(1, _REGISTER), _be32_attribute(2, op), nested(3, attribute(1, value)))
 
 
 def _payload_location(offset: int, length: int) -> tuple[bytes, ...]:

@@ -69,41 +69,39 @@ class BridgeSpec(msgspec.Struct, frozen=True, kw_only=True):
     exact: bool = False
 
 
-def ensure_bridge(wanted: BridgeSpec) -> int:
+def ensure_bridge(spec: BridgeSpec) -> int:
     """Create or repair the bridge and its addresses, and return its index. Raises Conflict."""
-    ipv6 = any(address.version == 6 for address in wanted.addresses)
+    ipv6 = any(address.version == 6 for address in spec.addresses)
     enable_forwarding(ipv6=ipv6)
     with NetlinkSocket() as sock:
-        found = rtnl.get_link(sock, wanted.name)
-        if found and (wanted.fresh or found.kind != "bridge"):
+        link = rtnl.get_link(sock, spec.name)
+        if link and (spec.fresh or link.kind != "bridge"):
             raise Conflict(
-                f"interface {wanted.name!r} exists already: choose another bridge name, or remove it",
-                ("interface", wanted.name),
+                f"interface {spec.name!r} exists already: choose another bridge name, or remove it",
+                ("interface", spec.name),
             )
-        if not found:
-            sock.send(rtnl.new_bridge(wanted.name, wanted.mac, wanted.mtu))
-            found = rtnl.get_link(sock, wanted.name)
-        assert found
-        _set_bridge_sysctls(wanted.name, ipv6=ipv6)
-        addresses = (rtnl.new_address(found.index, address) for address in wanted.addresses)
+        if not link:
+            sock.send(rtnl.new_bridge(spec.name, spec.mac, spec.mtu))
+            link = rtnl.get_link(sock, spec.name)
+        assert link
+        _set_bridge_sysctls(spec.name, ipv6=ipv6)
+        addresses = (rtnl.new_address(link.index, address) for address in spec.addresses)
         # Keep the link-local address: the kernel needs it for neighbor discovery when forwarding packets.
-        sock.send(rtnl.set_up(found.index), *addresses)
-        if found.alias != wanted.alias:
-            sock.send(rtnl.set_alias(found.index, wanted.alias))
-        if wanted.exact:
-            _enforce_addresses(sock, found, wanted)
-        return found.index
+        sock.send(rtnl.set_up(link.index), *addresses)
+        if link.alias != spec.alias:
+            sock.send(rtnl.set_alias(link.index, spec.alias))
+        if spec.exact:
+            _enforce_addresses(sock, link, spec)
+        return link.index
 
 
-def _enforce_addresses(sock: NetlinkSocket, found: rtnl.Link, wanted: BridgeSpec) -> None:
+def _enforce_addresses(sock: NetlinkSocket, link: rtnl.Link, spec: BridgeSpec) -> None:
     """Remove extra addresses and set the MAC address. A gratuitous ARP notifies containers of a changed MAC address."""
-    others = [
-        a for index, a in rtnl.list_prefixed_addresses(sock) if index == found.index and a not in wanted.addresses
-    ]
-    sock.send_many([rtnl.delete_address(found.index, address) for address in others])
-    if found.mac != wanted.mac:
-        set_sysctl(f"net/ipv4/conf/{wanted.name}/arp_notify", "1")
-        sock.send(rtnl.set_mac(found.index, wanted.mac))
+    extra = [a for index, a in rtnl.list_prefixed_addresses(sock) if index == link.index and a not in spec.addresses]
+    sock.send_many([rtnl.delete_address(link.index, address) for address in extra])
+    if link.mac != spec.mac:
+        set_sysctl(f"net/ipv4/conf/{spec.name}/arp_notify", "1")
+        sock.send(rtnl.set_mac(link.index, spec.mac))
 
 
 def _set_bridge_sysctls(interface: str, *, ipv6: bool) -> None:
@@ -118,12 +116,12 @@ def _set_bridge_sysctls(interface: str, *, ipv6: bool) -> None:
 def get_index_and_mtu(name: str) -> tuple[int, int]:
     """Return the index and MTU of a host interface. Raises InvalidArgument if it does not exist."""
     with NetlinkSocket() as sock:
-        found = rtnl.get_link(sock, name)
-    if found is None:
+        link = rtnl.get_link(sock, name)
+    if link is None:
         raise InvalidArgument(
             f"there is no interface {name!r} on this host: create it first, or name another parent", ("interface", name)
         )
-    return found.index, found.mtu
+    return link.index, link.mtu
 
 
 def remove_link(name: str) -> None:
@@ -140,10 +138,10 @@ def underlay_mtu(local: str) -> int:
     """Return the MTU of the interface that has this address, or 0 if there is none."""
     address = ip_address(local)
     with NetlinkSocket() as sock:
-        indices = [index for index, own in rtnl.list_addresses(sock) if own == address]
+        indices = [index for index, ip in rtnl.list_addresses(sock) if ip == address]
         name = rtnl.link_names(sock)[indices[0]] if indices else ""
-        found = rtnl.get_link(sock, name) if name else None
-    return found.mtu if found else 0
+        link = rtnl.get_link(sock, name) if name else None
+    return link.mtu if link else 0
 
 
 def set_sysctl(name: str, value: str) -> None:

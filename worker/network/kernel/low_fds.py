@@ -18,7 +18,7 @@ from typing import TypeVar
 from worker.network.kernel.netlink import NETFILTER_OPEN_LOCK, NETLINK_NETFILTER
 
 T = TypeVar("T")
-FD_SETSIZE = 1024  # FD_SETSIZE
+FD_SETSIZE = 1024
 RESERVED_FD_COUNT = 128  # exceeds the number of threads that open contexts, with a margin for losses
 _libc = ctypes.PyDLL(None)  # PyDLL calls hold the GIL
 
@@ -39,23 +39,23 @@ class LowFdPool:
         """
         with NETFILTER_OPEN_LOCK:  # ensures that a netfilter socket with this descriptor is the new one
             while True:
-                number = self._free_low_fd()
-                made = make()
-                if _is_netfilter(number):
-                    return made, number
-                free(made)
+                fd = self._free_low_fd()
+                context = make()
+                if _is_netfilter(fd):
+                    return context, fd
+                free(context)
 
-    def release(self, number: int, free: Callable[[], object]) -> None:
+    def release(self, fd: int, free: Callable[[], object]) -> None:
         """Close the socket by calling `free`, and reserve its descriptor again.
 
         A duplicate keeps the socket open until then, which defers the kernel's slow teardown.
         """
         with NETFILTER_OPEN_LOCK:
-            last = _libc.fcntl(number, fcntl.F_DUPFD_CLOEXEC, FD_SETSIZE)
+            duplicate = _libc.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, FD_SETSIZE)
             free()
             self._refill()
-        if last >= 0:
-            os.close(last)
+        if duplicate >= 0:
+            os.close(duplicate)
 
     def close(self) -> None:
         while self._reserved:
@@ -64,32 +64,32 @@ class LowFdPool:
 
     def _refill(self) -> None:
         """Top up the reserve from the free low descriptors."""
-        while len(self._reserved) < self._count and (number := self._reserve_lowest()) is not None:
-            self._reserved.append(number)
+        while len(self._reserved) < self._count and (fd := self._reserve_lowest()) is not None:
+            self._reserved.append(fd)
 
     def _free_low_fd(self) -> int:
         """Free a low descriptor and return its number, which the next opened file will get."""
-        if (number := self._reserve_lowest()) is None:
+        if (fd := self._reserve_lowest()) is None:
             if not self._reserved:
                 raise OSError(errno.EMFILE, f"no file number below {FD_SETSIZE} is free")
-            number = self._reserved.pop()
-        _libc.close(number)
-        return number
+            fd = self._reserved.pop()
+        _libc.close(fd)
+        return fd
 
     def _reserve_lowest(self) -> int | None:
         """Reserve and return the lowest free descriptor, or None if it is not below the limit."""
-        number: int = _libc.fcntl(self._null, fcntl.F_DUPFD_CLOEXEC, 0)
-        if number >= FD_SETSIZE:
-            _libc.close(number)
-        return number if 0 <= number < FD_SETSIZE else None
+        fd: int = _libc.fcntl(self._null, fcntl.F_DUPFD_CLOEXEC, 0)
+        if fd >= FD_SETSIZE:
+            _libc.close(fd)
+        return fd if 0 <= fd < FD_SETSIZE else None
 
 
-def _is_netfilter(number: int) -> bool:
+def _is_netfilter(fd: int) -> bool:
     try:
-        found = socket.socket(fileno=number)
+        sock = socket.socket(fileno=fd)
     except OSError:
         return False
     try:
-        return found.family == socket.AF_NETLINK and found.proto == NETLINK_NETFILTER
+        return sock.family == socket.AF_NETLINK and sock.proto == NETLINK_NETFILTER
     finally:
-        found.detach()
+        sock.detach()

@@ -113,16 +113,16 @@ def is_pinned(path: Path) -> bool:
 
 
 def _run_and_switch_back(function: Callable[[], T]) -> T:
-    home = os.open(_THREAD_NAMESPACE, os.O_RDONLY | os.O_CLOEXEC)
+    original = os.open(_THREAD_NAMESPACE, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return function()
     finally:
-        if _libc.setns(home, _NEWNET):
+        if _libc.setns(original, _NEWNET):
             os._exit(70)  # a thread stuck in a container's namespace must never be reused
-        os.close(home)
+        os.close(original)
 
 
 def _check_errno(result: int) -> None:
     if result:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))

@@ -116,10 +116,10 @@ class NetlinkSocket:
     def _exchange(self, messages: Sequence[Message]) -> list[int]:
         """Send the messages in one write and return the errno of each, with 0 for success."""
         self._socket.send(b"".join(m.pack(number, REQUEST | ACK) for number, m in enumerate(messages)))
-        answers: list[int] = []
-        while len(answers) < len(messages):
-            answers += [-struct.unpack_from("=i", payload)[0] for kind, payload in self._receive() if kind == _ERROR]
-        return answers
+        codes: list[int] = []
+        while len(codes) < len(messages):
+            codes += [-struct.unpack_from("=i", payload)[0] for kind, payload in self._receive() if kind == _ERROR]
+        return codes
 
     def send_many(self, messages: Sequence[Message], ignore: Collection[int] = ()) -> None:
         """Send any number of messages, in chunks whose acks fit in the socket buffer.
@@ -128,16 +128,16 @@ class NetlinkSocket:
         """
         first = 0
         for start in range(0, len(messages), _MAX_MESSAGES_PER_WRITE):
-            for number in self._exchange(messages[start : start + _MAX_MESSAGES_PER_WRITE]):
-                if number and number not in ignore:
-                    first = first or number
+            for code in self._exchange(messages[start : start + _MAX_MESSAGES_PER_WRITE]):
+                if code and code not in ignore:
+                    first = first or code
         if first:
             raise OSError(first, os.strerror(first))
 
     def send_batch(self, subsystem: int, *messages: Message) -> None:
         """Send the messages to nf_tables as one atomic transaction. Raises OSError."""
-        edge = struct.pack(">BBH", 0, 0, subsystem)
-        begin, end = (Message(kind, edge).pack(0, REQUEST) for kind in (_BATCH_BEGIN, _BATCH_END))
+        header = struct.pack(">BBH", 0, 0, subsystem)
+        begin, end = (Message(kind, header).pack(0, REQUEST) for kind in (_BATCH_BEGIN, _BATCH_END))
         packed = [message.pack(number, REQUEST) for number, message in enumerate(messages, 1)]
         self._socket.send(b"".join((begin, *packed, end)))
         if errors := list(self._read_batch_errors()):
@@ -150,8 +150,8 @@ class NetlinkSocket:
         """
         while True:
             try:
-                answers = self._receive(socket.MSG_DONTWAIT)
-                yield from (-struct.unpack_from("=i", payload)[0] for kind, payload in answers if kind == _ERROR)
+                replies = self._receive(socket.MSG_DONTWAIT)
+                yield from (-struct.unpack_from("=i", payload)[0] for kind, payload in replies if kind == _ERROR)
             except BlockingIOError:
                 return
             except OSError as error:
@@ -166,8 +166,8 @@ class NetlinkSocket:
                 if kind == _DONE:
                     return
                 if kind == _ERROR:
-                    number = -struct.unpack_from("=i", payload)[0]
-                    raise OSError(number, os.strerror(number))
+                    code = -struct.unpack_from("=i", payload)[0]
+                    raise OSError(code, os.strerror(code))
                 yield payload
 
     def get(self, message: Message) -> bytes:
@@ -175,8 +175,8 @@ class NetlinkSocket:
         self._socket.send(message.pack(0, REQUEST))
         for kind, payload in self._receive():
             if kind == _ERROR:
-                number = -struct.unpack_from("=i", payload)[0]
-                raise OSError(number, os.strerror(number))
+                code = -struct.unpack_from("=i", payload)[0]
+                raise OSError(code, os.strerror(code))
             return payload
         raise OSError("netlink gave no answer")
 

@@ -248,17 +248,17 @@ def _get_link_payload(sock: NetlinkSocket, name: str) -> bytes | None:
 
 def _parse_link(payload: bytes) -> Link:
     _, _, index, flags, _ = _IFINFO.unpack_from(payload)
-    found = parse_attributes(payload[_IFINFO.size :])
-    info = parse_attributes(found.get(_IFLA_LINKINFO, b""))
+    attrs = parse_attributes(payload[_IFINFO.size :])
+    info = parse_attributes(attrs.get(_IFLA_LINKINFO, b""))
     return Link(
         index=index,
-        name=found[_IFLA_IFNAME].rstrip(b"\0").decode(),
+        name=attrs[_IFLA_IFNAME].rstrip(b"\0").decode(),
         kind=info.get(1, b"").rstrip(b"\0").decode(),
-        mac=found.get(_IFLA_ADDRESS, b"").hex(":"),
-        mtu=int.from_bytes(found[_IFLA_MTU], "little"),
-        master=int.from_bytes(found.get(_IFLA_MASTER, b""), "little"),
+        mac=attrs.get(_IFLA_ADDRESS, b"").hex(":"),
+        mtu=int.from_bytes(attrs[_IFLA_MTU], "little"),
+        master=int.from_bytes(attrs.get(_IFLA_MASTER, b""), "little"),
         up=bool(flags & _UP),
-        alias=found.get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace"),
+        alias=attrs.get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace"),
     )
 
 
@@ -270,9 +270,9 @@ def get_vxlan(sock: NetlinkSocket, name: str) -> tuple[int, int, int, str, int] 
     info = parse_attributes(parse_attributes(payload[_IFINFO.size :]).get(_IFLA_LINKINFO, b""))
     data = parse_attributes(info.get(2, b""))
     local = data.get(4) or data.get(17)
-    number, port = int.from_bytes(data.get(1, b""), "little"), int.from_bytes(data.get(15, b""), "big")
+    vni, port = int.from_bytes(data.get(1, b""), "little"), int.from_bytes(data.get(15, b""), "big")
     link = int.from_bytes(data.get(3, b""), "little")
-    return _IFINFO.unpack_from(payload)[2], number, port, str(ip_address(local)) if local else "", link
+    return _IFINFO.unpack_from(payload)[2], vni, port, str(ip_address(local)) if local else "", link
 
 
 def peer_counters(sock: NetlinkSocket, name: str) -> dict[str, int] | None:
@@ -281,8 +281,8 @@ def peer_counters(sock: NetlinkSocket, name: str) -> dict[str, int] | None:
     if payload is None:
         return None
     values = struct.unpack_from("=8Q", parse_attributes(payload[_IFINFO.size :])[_IFLA_STATS64])
-    words = ("tx_packets", "rx_packets", "tx_bytes", "rx_bytes", "tx_errors", "rx_errors", "tx_dropped", "rx_dropped")
-    return dict(zip(words, values, strict=True))
+    names = ("tx_packets", "rx_packets", "tx_bytes", "rx_bytes", "tx_errors", "rx_errors", "tx_dropped", "rx_dropped")
+    return dict(zip(names, values, strict=True))
 
 
 def is_local_address(sock: NetlinkSocket, address: IPv4Address) -> bool:
@@ -312,9 +312,9 @@ def list_links(sock: NetlinkSocket) -> Iterator[Link]:
 def default_routes(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
     """Yield (link index, gateway) for the IPv4 and IPv6 default routes."""
     for payload in sock.dump(Message(_GETROUTE, struct.pack("=BBBBBBBBI", 0, 0, 0, 0, 0, 0, 0, 0, 0))):
-        found = parse_attributes(payload[12:])
-        if not payload[1] and payload[4] == _MAIN_TABLE and 5 in found and 4 in found:
-            yield int.from_bytes(found[4], "little"), ip_address(found[5])
+        attrs = parse_attributes(payload[12:])
+        if not payload[1] and payload[4] == _MAIN_TABLE and 5 in attrs and 4 in attrs:
+            yield int.from_bytes(attrs[4], "little"), ip_address(attrs[5])
 
 
 def link_names(sock: NetlinkSocket) -> dict[int, str]:
@@ -331,6 +331,6 @@ def list_prefixed_addresses(sock: NetlinkSocket) -> Iterator[tuple[int, Interfac
     """Yield (link index, address with prefix length) for every global IPv4 and IPv6 address."""
     for payload in sock.dump(Message(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0))):
         _, length, _, scope, index = struct.unpack_from("=BBBBi", payload)
-        found = parse_attributes(payload[8:])
+        attrs = parse_attributes(payload[8:])
         if scope == 0:
-            yield index, ip_interface((found.get(2) or found[1], length))  # IFA_LOCAL, or else IFA_ADDRESS
+            yield index, ip_interface((attrs.get(2) or attrs[1], length))  # IFA_LOCAL, or else IFA_ADDRESS

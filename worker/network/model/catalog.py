@@ -33,8 +33,8 @@ class NetworkCatalog:
         """
         name = "bridge" if reference == "default" else reference
         present = {id: network for id, network in self._by_id.items() if not network.removing}
-        if found := present.get(name) or _find_by_name(name, present.values()):
-            return found
+        if match := present.get(name) or _find_by_name(name, present.values()):
+            return match
         matches = [n for n in present.values() if reference and n.id.startswith(reference)]
         if len(matches) > 1:
             raise InvalidArgument(f"network {reference} is ambiguous ({len(matches)} matches found on ID prefix)")

@@ -101,7 +101,7 @@ def _reserved_addresses(subnet: Subnet) -> Iterator[int]:
 
 
 def resolve_ipam(
-    wanted: IPAM | None,
+    spec: IPAM | None,
     versions: Collection[int],
     *,
     pools: Sequence[str],
@@ -113,14 +113,14 @@ def resolve_ipam(
     `pools` are "base:prefix length" strings. `taken` holds other networks' subnets. `routed` holds the host's routes, which only
     automatic selection avoids. Raises InvalidArgument, Forbidden (overlap) or Unavailable (pools exhausted).
     """
-    wanted = wanted or IPAM()
-    if wanted.driver not in ("", "default"):
-        raise Unsupported(f"IPAM driver {wanted.driver!r} is not supported: only 'default' is")
-    if wanted.options:
-        raise Unsupported(f"IPAM option {next(iter(wanted.options))!r} is not supported")
+    spec = spec or IPAM()
+    if spec.driver not in ("", "default"):
+        raise Unsupported(f"IPAM driver {spec.driver!r} is not supported: only 'default' is")
+    if spec.options:
+        raise Unsupported(f"IPAM option {next(iter(spec.options))!r} is not supported")
     others = list(taken)
     chosen: list[IPAMPool] = []
-    for config in wanted.config:
+    for config in spec.config:
         if not config.subnet:
             continue
         checked = _normalize_pool(config)
@@ -129,14 +129,14 @@ def resolve_ipam(
             raise Forbidden(OVERLAP_MESSAGE, ("subnet", checked.subnet))
         others.append(subnet)
         chosen.append(checked)
-    _check_subnets_given(wanted.config)
+    _check_subnets_given(spec.config)
     _check_ip_versions(chosen, versions)
     busy = [*others, *routed]
     for version in sorted(set(versions) - {ip_network(c.subnet).version for c in chosen}):
         subnet = choose_subnet(pools, version, busy)
         busy.append(subnet)
         chosen.append(_normalize_pool(IPAMPool(subnet=str(subnet))))
-    return IPAM(driver="default", options=wanted.options, config=chosen)
+    return IPAM(driver="default", options=spec.options, config=chosen)
 
 
 def choose_subnet(pools: Sequence[str], version: int, busy: Sequence[Subnet]) -> Subnet:
@@ -183,9 +183,9 @@ def _overlaps(subnet: Subnet, others: Iterable[Subnet]) -> bool:
 def _normalize_pool(config: IPAMPool) -> IPAMPool:
     """Validate `config` and return it in canonical form. The gateway defaults to the first free address."""
     subnet = _parse_subnet("subnet", config.subnet)
-    inside = _parse_subnet("ip-range", config.ip_range) if config.ip_range else None
-    if inside and (inside.version != subnet.version or not inside.subnet_of(subnet)):  # type: ignore[arg-type]
-        raise InvalidArgument(f"invalid network config: ip-range {inside} is not inside the subnet {subnet}")
+    ip_range = _parse_subnet("ip-range", config.ip_range) if config.ip_range else None
+    if ip_range and (ip_range.version != subnet.version or not ip_range.subnet_of(subnet)):  # type: ignore[arg-type]
+        raise InvalidArgument(f"invalid network config: ip-range {ip_range} is not inside the subnet {subnet}")
     auxiliary = {
         name: _parse_address_in_subnet("aux-address", text, subnet) for name, text in config.auxiliary_addresses.items()
     }
@@ -195,26 +195,26 @@ def _normalize_pool(config: IPAMPool) -> IPAMPool:
         gateway = _default_gateway(subnet, {ip_address(text) for text in auxiliary.values()})
     if gateway in auxiliary.values():
         raise InvalidArgument(f"invalid network config: the gateway {gateway} is also an aux-address")
-    return IPAMPool(subnet=str(subnet), ip_range=str(inside or ""), gateway=gateway, auxiliary_addresses=auxiliary)
+    return IPAMPool(subnet=str(subnet), ip_range=str(ip_range or ""), gateway=gateway, auxiliary_addresses=auxiliary)
 
 
-def _parse_subnet(what: str, text: str) -> Subnet:
+def _parse_subnet(label: str, text: str) -> Subnet:
     try:
         interface = ip_interface(text)
     except ValueError:
-        raise InvalidArgument(f"invalid network config: invalid {what} {text!r}: not in CIDR form") from None
+        raise InvalidArgument(f"invalid network config: invalid {label} {text!r}: not in CIDR form") from None
     if interface.ip != interface.network.network_address:
-        raise InvalidArgument(f"invalid network config: invalid {what} {text}: it should be {interface.network}")
+        raise InvalidArgument(f"invalid network config: invalid {label} {text}: it should be {interface.network}")
     return interface.network
 
 
-def _parse_address_in_subnet(what: str, text: str, subnet: Subnet) -> str:
+def _parse_address_in_subnet(label: str, text: str, subnet: Subnet) -> str:
     try:
         address = ip_address(text)
     except ValueError:
-        raise InvalidArgument(f"invalid network config: invalid {what} {text!r}: not an IP address") from None
+        raise InvalidArgument(f"invalid network config: invalid {label} {text!r}: not an IP address") from None
     if address not in subnet:
-        raise InvalidArgument(f"invalid network config: no matching subnet for {what} {text}")
+        raise InvalidArgument(f"invalid network config: no matching subnet for {label} {text}")
     return str(address)
 
 
@@ -244,8 +244,8 @@ def _check_ip_versions(configs: Iterable[IPAMPool], versions: Collection[int]) -
 
 def find_overlap(subnets: Iterable[Subnet], others: Iterable[Subnet]) -> Subnet | None:
     """Return the first of `subnets` that overlaps any of `others`."""
-    known = list(others)
-    return next((subnet for subnet in subnets if _overlaps(subnet, known)), None)
+    existing = list(others)
+    return next((subnet for subnet in subnets if _overlaps(subnet, existing)), None)
 
 
 def derive_mac(address: Address) -> str:

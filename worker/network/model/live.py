@@ -118,7 +118,7 @@ class LiveNetwork:
         name, sysctls = parse_endpoint_options(settings.driver_opts)
         if name in taken_names:
             raise InvalidArgument(f"two networks of container {spec.name} ask for the interface name {name!r}")
-        given = self._allocate_addresses(settings.ipam_config or EndpointIPAMConfig())
+        allocated = self._allocate_addresses(settings.ipam_config or EndpointIPAMConfig())
         endpoint_id = hex_id()
         endpoint = Endpoint(
             network_id=self.id,
@@ -126,11 +126,11 @@ class LiveNetwork:
             interface=name or _next_interface_name(self.options.prefix, taken_names),
             host_interface=f"veth{endpoint_id[:7]}" if self.mode == "bridge" else "",
             mac=settings.mac_address.lower().replace("-", ":")
-            or derive_mac(min(given.values(), key=_ip_version)[0].ip),
-            ipv4=str(given[4][0]) if 4 in given else "",
-            ipv6=str(given[6][0]) if 6 in given else "",
-            gateway4=self._gateway(given, 4),
-            gateway6=self._gateway(given, 6),
+            or derive_mac(min(allocated.values(), key=_ip_version)[0].ip),
+            ipv4=str(allocated[4][0]) if 4 in allocated else "",
+            ipv6=str(allocated[6][0]) if 6 in allocated else "",
+            gateway4=self._gateway(allocated, 4),
+            gateway6=self._gateway(allocated, 6),
             sysctls=sysctls,
             dns_names=container_dns_names(spec, settings) if self.embedded_dns else [],
             settings=settings,
@@ -189,15 +189,15 @@ class LiveNetwork:
 
     def endpoint_settings(self, endpoint: Endpoint) -> EndpointSettings:
         """Return the requested settings combined with the allocated values, as `docker inspect` shows them."""
-        asked = endpoint.settings
+        requested = endpoint.settings
         ipv4 = parse_interface(endpoint.ipv4) if endpoint.ipv4 else None
         ipv6 = parse_interface(endpoint.ipv6) if endpoint.ipv6 else None
         return EndpointSettings(
-            ipam_config=asked.ipam_config,
-            links=asked.links,
-            aliases=asked.aliases,
-            driver_opts=asked.driver_opts,
-            gw_priority=asked.gw_priority,
+            ipam_config=requested.ipam_config,
+            links=requested.links,
+            aliases=requested.aliases,
+            driver_opts=requested.driver_opts,
+            gw_priority=requested.gw_priority,
             mac_address=endpoint.mac,
             network_id=self.id,
             endpoint_id=endpoint.endpoint_id,
@@ -229,17 +229,17 @@ class LiveNetwork:
 
     def _allocate_addresses(self, config: EndpointIPAMConfig) -> dict[int, tuple[Interface, Address | None]]:
         """Allocate an (address, gateway) pair per IP version. Static addresses go first, so that a dynamic one cannot displace them."""
-        given: dict[int, tuple[Interface, Address | None]] = {}
+        allocated: dict[int, tuple[Interface, Address | None]] = {}
         try:
             for version, text in ((4, config.ipv4_address), (6, config.ipv6_address)):
                 if text:
-                    given[version] = self.pools.allocate_specific(self._parse_static_address(version, text))
-            for version in sorted(self.pools.versions() - set(given)):
-                given[version] = self.pools.allocate(version, self.name)
+                    allocated[version] = self.pools.allocate_specific(self._parse_static_address(version, text))
+            for version in sorted(self.pools.versions() - set(allocated)):
+                allocated[version] = self.pools.allocate(version, self.name)
         except BaseException:
-            self._release_addresses(address.ip for address, _ in given.values())
+            self._release_addresses(address.ip for address, _ in allocated.values())
             raise
-        return given
+        return allocated
 
     def _parse_static_address(self, version: int, text: str) -> Address:
         try:
@@ -257,11 +257,11 @@ class LiveNetwork:
         return address
 
     def _has_user_subnet(self, version: int) -> bool:
-        wanted = self.model.spec.ipam.config if self.model.spec.ipam else []
-        return any(c.subnet and ip_network(c.subnet, strict=False).version == version for c in wanted)
+        pools = self.model.spec.ipam.config if self.model.spec.ipam else []
+        return any(c.subnet and ip_network(c.subnet, strict=False).version == version for c in pools)
 
-    def _gateway(self, given: dict[int, tuple[Interface, Address | None]], version: int) -> str:
-        gateway = given[version][1] if version in given else None
+    def _gateway(self, allocated: dict[int, tuple[Interface, Address | None]], version: int) -> str:
+        gateway = allocated[version][1] if version in allocated else None
         return str(gateway) if gateway and not self.model.spec.internal else ""
 
     def _release_addresses(self, addresses: Iterable[Address]) -> None:
@@ -278,8 +278,8 @@ class LiveNetwork:
         )
 
 
-def _ip_version(given: tuple[Interface, Address | None]) -> int:
-    return given[0].version
+def _ip_version(allocation: tuple[Interface, Address | None]) -> int:
+    return allocation[0].version
 
 
 def _next_interface_name(prefix: str, taken: set[str]) -> str:

@@ -113,11 +113,11 @@ def enabled_ip_versions(spec: NetworkSpec) -> set[int]:
     An IPv6 subnet enables IPv6 unless it is explicitly disabled. Raises InvalidArgument if none is enabled.
     """
     pools = spec.ipam.config if spec.ipam else ()
-    six = any(":" in pool.subnet for pool in pools) if spec.enable_ipv6 is None else spec.enable_ipv6
-    found = {version for version, on in ((4, spec.enable_ipv4 is not False), (6, six)) if on}
-    if not found:
+    ipv6 = any(":" in pool.subnet for pool in pools) if spec.enable_ipv6 is None else spec.enable_ipv6
+    versions = {version for version, on in ((4, spec.enable_ipv4 is not False), (6, ipv6)) if on}
+    if not versions:
         raise InvalidArgument("IPv4 or IPv6 must be enabled", ("network", spec.name))
-    return found
+    return versions
 
 
 def validate_interface_name(name: str, longest: int = 15) -> str:

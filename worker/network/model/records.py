@@ -56,14 +56,14 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         Otherwise return "".
         """
         first = self.ipv4 or self.ipv6
-        usual = derive_mac(parse_interface(first).ip) if first and self.mac else self.mac
-        return "" if usual == self.mac else usual
+        derived = derive_mac(parse_interface(first).ip) if first and self.mac else self.mac
+        return "" if derived == self.mac else derived
 
     @property
     def addresses(self) -> list[Interface]:
         """Return all addresses of the interface, including requested link-local ones."""
-        asked = self.settings.ipam_config
-        local = [f"{ip}/{64 if ':' in ip else 16}" for ip in (asked.link_local_ips if asked else ())]
+        config = self.settings.ipam_config
+        local = [f"{ip}/{64 if ':' in ip else 16}" for ip in (config.link_local_ips if config else ())]
         return [parse_interface(text) for text in (self.ipv4, self.ipv6, *local) if text]
 
 
@@ -95,13 +95,13 @@ class NetworkRecords:
         self.resolver_dir = settings.state / "network"  # holds the resolver's socket
 
     def create_directories(self) -> None:
-        for folder in (self.resolver_dir, self._namespaces_dir):
-            ensure_private_dir(folder)
-        for folder in (self._networks_dir, self._cluster_dir, self._sandboxes_dir, self._etc_dir):
-            folder.mkdir(parents=True, exist_ok=True)
-        for files in self._legacy_etc_dir.glob("*"):
+        for directory in (self.resolver_dir, self._namespaces_dir):
+            ensure_private_dir(directory)
+        for directory in (self._networks_dir, self._cluster_dir, self._sandboxes_dir, self._etc_dir):
+            directory.mkdir(parents=True, exist_ok=True)
+        for legacy_dir in self._legacy_etc_dir.glob("*"):
             with suppress(OSError):  # newer files already exist
-                files.rename(self._etc_dir / files.name)
+                legacy_dir.rename(self._etc_dir / legacy_dir.name)
 
     @property
     def namespaces_dir(self) -> Path:
@@ -125,12 +125,12 @@ class NetworkRecords:
         return _load_records(self._cluster_dir if cluster else self._networks_dir, Network)
 
     def save_network(self, network: Network, *, cluster: bool) -> None:
-        folder = self._cluster_dir if cluster else self._networks_dir
-        write_file(folder / f"{network.id}.json", msgspec.json.encode(network))
+        directory = self._cluster_dir if cluster else self._networks_dir
+        write_file(directory / f"{network.id}.json", msgspec.json.encode(network))
 
     def remove_network(self, network_id: str, *, cluster: bool) -> None:
-        folder = self._cluster_dir if cluster else self._networks_dir
-        (folder / f"{network_id}.json").unlink(missing_ok=True)
+        directory = self._cluster_dir if cluster else self._networks_dir
+        (directory / f"{network_id}.json").unlink(missing_ok=True)
 
     def load_sandboxes(self) -> Iterator[SandboxRecord]:
         return _load_records(self._sandboxes_dir, SandboxRecord)
@@ -142,9 +142,9 @@ class NetworkRecords:
         (self._sandboxes_dir / f"{container_id}.json").unlink(missing_ok=True)
 
 
-def _load_records(folder: Path, kind: type[T]) -> Iterator[T]:
+def _load_records(directory: Path, kind: type[T]) -> Iterator[T]:
     """Yield all records in a directory, deleting temporary files left by interrupted writes."""
-    for path in sorted(folder.iterdir()):
+    for path in sorted(directory.iterdir()):
         if path.name.startswith("."):
             path.unlink()
         elif path.suffix == ".json":

@@ -53,17 +53,16 @@ class NameTable:
             self._mark_dirty(endpoint.network_id, "owners", address)
 
     def set_services(self, endpoints: Iterable[ServiceEndpoint]) -> None:
-        """Replace the records of all services."""
         layer: RecordLayer = {}
         for endpoint in endpoints:
-            known = layer.setdefault(endpoint.network_id, {kind: {} for kind in RECORD_KINDS})
+            records = layer.setdefault(endpoint.network_id, {kind: {} for kind in RECORD_KINDS})
             for name, addresses in _service_names(endpoint):
-                found = known["names"].setdefault(name.lower(), [])
-                found += [address for address in addresses if address not in found]
-            known["owners"].update(_reverse_records(endpoint))
-            known["targets"].update(_srv_records(endpoint))
+                merged = records["names"].setdefault(name.lower(), [])
+                merged += [address for address in addresses if address not in merged]
+            records["owners"].update(_reverse_records(endpoint))
+            records["targets"].update(_srv_records(endpoint))
             if endpoint.vip:
-                known["vips"][endpoint.vip] = endpoint.service_name
+                records["vips"][endpoint.vip] = endpoint.service_name
         self._mark_differences(self._services, layer)
         self._services = layer
 
@@ -73,27 +72,27 @@ class NameTable:
         for peer in peers:
             if not peer.names:
                 continue
-            known = layer.setdefault(peer.network_id, {kind: {} for kind in RECORD_KINDS})
+            records = layer.setdefault(peer.network_id, {kind: {} for kind in RECORD_KINDS})
             for name in map(str.lower, peer.names):
-                known["names"].setdefault(name, []).extend(peer.addresses)
-            known["owners"].update(dict.fromkeys(peer.addresses, peer.names[0]))
+                records["names"].setdefault(name, []).extend(peer.addresses)
+            records["owners"].update(dict.fromkeys(peer.addresses, peer.names[0]))
         self._mark_differences(self._remote_containers, layer)
         self._remote_containers = layer
 
     def addresses(self, network: str, name: str) -> list[str]:
-        found: list[str] = self._merged_value(network, "names", name.lower()) or []
-        return found
+        addresses: list[str] = self._merged_value(network, "names", name.lower()) or []
+        return addresses
 
     def checksums(self) -> dict[str, int]:
         """Return the checksum of each network's records, leaving the pending changes intact."""
-        marks, self._dirty_keys = self._dirty_keys, {}
-        told, self._dirty_keys = self.pop_full_state(), marks
-        return {network: checksum(kinds) for network, kinds in told.items()}
+        dirty, self._dirty_keys = self._dirty_keys, {}
+        state, self._dirty_keys = self.pop_full_state(), dirty
+        return {network: checksum(kinds) for network, kinds in state.items()}
 
     def pop_changes(self) -> RecordChanges:
         """Return and clear the pending changes."""
-        marks, self._dirty_keys = self._dirty_keys, {}
-        return self._build_changes(marks)
+        dirty, self._dirty_keys = self._dirty_keys, {}
+        return self._build_changes(dirty)
 
     def pop_full_state(self) -> RecordChanges:
         """Return all records and clear the pending changes."""
@@ -106,11 +105,11 @@ class NameTable:
             self._mark_differences({}, layer)
         return self.pop_changes()
 
-    def _build_changes(self, marks: Iterable[tuple[str, str, str]]) -> RecordChanges:
-        told: RecordChanges = {}
-        for network, kind, key in marks:
-            told.setdefault(network, {}).setdefault(kind, {})[key] = self._merged_value(network, kind, key)
-        return told
+    def _build_changes(self, dirty: Iterable[tuple[str, str, str]]) -> RecordChanges:
+        changes: RecordChanges = {}
+        for network, kind, key in dirty:
+            changes.setdefault(network, {}).setdefault(kind, {})[key] = self._merged_value(network, kind, key)
+        return changes
 
     def _mark_dirty(self, network: str, kind: str, *keys: str) -> None:
         for key in keys:
@@ -126,8 +125,8 @@ class NameTable:
     def _merged_value(self, network: str, kind: str, key: str) -> Any:
         layered = [layer.get(network, {}).get(kind, {}).get(key) for layer in (self._services, self._remote_containers)]
         if kind == "names":
-            own = self._containers.get(network, {}).get(key)
-            lists = [*own.values()] if own is not None else []
+            local = self._containers.get(network, {}).get(key)
+            lists = [*local.values()] if local is not None else []
             lists += [addresses for addresses in layered if addresses is not None]
             return [*dict.fromkeys(a for addresses in lists for a in addresses)] if lists else None
         if kind == "owners" and (owner := self._owners.get(network, {}).get(key)) is not None:
@@ -183,15 +182,15 @@ def _reverse_records(endpoint: ServiceEndpoint) -> Mapping[str, str]:
 def _srv_records(endpoint: ServiceEndpoint) -> dict[str, list[tuple[int, str]]]:
     """Return the SRV targets for each port by name and by number, such as "_http._tcp.web" and "_80._tcp.web"."""
     ready = [backend for backend in endpoint.backends if backend.ready and backend.address]
-    found = {}
+    records = {}
     for port in endpoint.exposed:
         tasks = [
             (port.target_port, _task_dns_name(endpoint, backend.container_name, backend.slot)) for backend in ready
         ]
         for label in filter(None, (port.name, str(port.target_port))):
             for name in (endpoint.service_name, *endpoint.aliases):
-                found[f"_{label}._{port.protocol}.{name}".lower()] = tasks
-    return found
+                records[f"_{label}._{port.protocol}.{name}".lower()] = tasks
+    return records
 
 
 def _task_dns_name(endpoint: ServiceEndpoint, container_name: str, slot: int) -> str:

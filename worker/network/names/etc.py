@@ -29,11 +29,11 @@ class EtcFiles:
     def write(
         self, spec: SandboxSpec, endpoints: Sequence[Endpoint], networks: Sequence[LiveNetwork], mode: str
     ) -> None:
-        folder = self._records.etc_dir(spec.container_id)
-        folder.mkdir(exist_ok=True)
-        files.write(folder / "hostname", spec.hostname + "\n")
-        files.write(folder / "resolv.conf", self._render_resolv_conf(spec, networks, mode))
-        files.write(folder / "hosts", self._render_hosts(spec, endpoints, networks, mode))
+        directory = self._records.etc_dir(spec.container_id)
+        directory.mkdir(exist_ok=True)
+        files.write(directory / "hostname", spec.hostname + "\n")
+        files.write(directory / "resolv.conf", self._render_resolv_conf(spec, networks, mode))
+        files.write(directory / "hosts", self._render_hosts(spec, endpoints, networks, mode))
 
     def _render_resolv_conf(self, spec: SandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> str:
         resolver = self.effective_resolv_conf(spec)
@@ -53,9 +53,7 @@ class EtcFiles:
         # An internal network has no gateway, so fall back to the bridge's address. In host mode, the host is reachable on loopback.
         gateway = self._settings.host_gateway_ips or [next(filter(None, gateways), "127.0.0.1")]
         resolved = [
-            (name, meant)
-            for name, address in extra
-            for meant in (gateway if address == files.HOST_GATEWAY else [address])
+            (name, ip) for name, address in extra for ip in (gateway if address == files.HOST_GATEWAY else [address])
         ]
         resolved += [(" ".join(link.names), link.address) for link in spec.links]
         if mode == "host":
@@ -64,8 +62,8 @@ class EtcFiles:
 
 
 def _own_host_entries(spec: SandboxSpec, endpoints: Sequence[Endpoint]) -> Iterator[tuple[str, list[str]]]:
-    full = ".".join(filter(None, (spec.hostname, spec.domainname)))
-    names = dict.fromkeys((full, full.partition(".")[0]))
+    fqdn = ".".join(filter(None, (spec.hostname, spec.domainname)))
+    names = dict.fromkeys((fqdn, fqdn.partition(".")[0]))
     for endpoint in endpoints:
         for text in (endpoint.ipv4, endpoint.ipv6):
             if text:

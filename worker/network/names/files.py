@@ -30,8 +30,6 @@ ff02::2\tip6-allrouters
 
 
 class ResolvConf(msgspec.Struct, frozen=True):
-    """Holds the parsed contents of a resolv.conf."""
-
     servers: tuple[str, ...] = ()
     search: tuple[str, ...] = ()
     options: tuple[str, ...] = ()
@@ -43,23 +41,23 @@ def parse_resolv_conf(text: str) -> ResolvConf:
     search: tuple[str, ...] = ()
     options: list[str] = []
     for line in text.splitlines():
-        words = line.split("#")[0].split(";")[0].split()
-        if len(words) < 2:
+        fields = line.split("#")[0].split(";")[0].split()
+        if len(fields) < 2:
             continue
-        if words[0] == "nameserver":
-            servers.append(words[1])
-        elif words[0] in ("search", "domain"):
-            search = tuple(words[1:])
-        elif words[0] == "options":
-            options += words[1:]
+        if fields[0] == "nameserver":
+            servers.append(fields[1])
+        elif fields[0] in ("search", "domain"):
+            search = tuple(fields[1:])
+        elif fields[0] == "options":
+            options += fields[1:]
     return ResolvConf(tuple(servers), search, tuple(options))
 
 
 def read_host_resolv_conf() -> ResolvConf:
     """Return the host's resolv.conf, or systemd-resolved's upstream config if the former lists only the stub resolver."""
     stub = parse_resolv_conf(_read(_RESOLV_CONF_PATHS[0]))
-    if stub.servers == ("127.0.0.53",) and (behind := parse_resolv_conf(_read(_RESOLV_CONF_PATHS[1]))).servers:
-        return behind
+    if stub.servers == ("127.0.0.53",) and (upstream := parse_resolv_conf(_read(_RESOLV_CONF_PATHS[1]))).servers:
+        return upstream
     return stub
 
 
@@ -127,22 +125,22 @@ def check_servers(servers: Iterable[str]) -> None:
 def parse_extra_host(text: str) -> tuple[str, str]:
     """Parse "name:address" or "name=address" into (name, address). The address may be host-gateway. Raises InvalidArgument."""
     separator = "=" if "=" in text else ":"
-    name, found, address = text.partition(separator)
+    name, delimiter, address = text.partition(separator)
     address = address.strip("[]")
     try:
         if address != HOST_GATEWAY:
             ip_address(address)
     except ValueError:
-        found = ""
-    if not found or not name or not name.isprintable() or " " in name:
+        delimiter = ""
+    if not delimiter or not name or not name.isprintable() or " " in name:
         raise InvalidArgument(f"bad format for add-host: {text!r}: write it as name:address")
     return name, address
 
 
-def render_hosts(own: Iterable[tuple[str, Sequence[str]]], extra: Iterable[tuple[str, str]]) -> str:
-    """Render a hosts file. `own` holds (address, names) for the container's interfaces, and `extra` holds (name, address)."""
+def render_hosts(interfaces: Iterable[tuple[str, Sequence[str]]], extra: Iterable[tuple[str, str]]) -> str:
+    """Render a hosts file. `interfaces` holds (address, names) for the container's interfaces, and `extra` holds (name, address)."""
     lines = [f"{address}\t{name}\n" for name, address in extra]
-    lines += [f"{address}\t{' '.join(names)}\n" for address, names in own if names]
+    lines += [f"{address}\t{' '.join(names)}\n" for address, names in interfaces if names]
     return _DEFAULT_HOSTS + "".join(lines)
 
 

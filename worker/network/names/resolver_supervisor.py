@@ -56,10 +56,7 @@ class ResolverCallbacks(msgspec.Struct, frozen=True):
 
 
 class ResolverSupervisor:
-    """Runs and updates the resolver. Call `adopt` first, then start `run` as a task.
-
-    `folder` holds the control socket, and `pins` holds the sandboxes' namespaces.
-    """
+    """Runs and updates the resolver. Call `adopt` first, then start `run` as a task. `directory` holds the control socket."""
 
     def __init__(self, folder: Path, pins: Path, names: NameTable, callbacks: ResolverCallbacks) -> None:
         self._socket_path = folder / "resolver.sock"
@@ -88,17 +85,17 @@ class ResolverSupervisor:
         """Return the VIPs in use in a sandbox, or None if an adopted resolver does not serve it."""
         return self._adopted.get(id)
 
-    def add_sandbox(self, id: str, served: SandboxDnsConfig, sockets: DnsSockets | None) -> None:
+    def add_sandbox(self, id: str, config: SandboxDnsConfig, sockets: DnsSockets | None) -> None:
         """Start serving a sandbox and take ownership of `sockets`. Pass None for an adopted sandbox."""
-        self._configs[id] = served
+        self._configs[id] = config
         if sockets is not None:
             self._sockets[id] = sockets
         self._send_sandbox(id)
         self._changed.set()
 
-    def update_sandbox(self, id: str, served: SandboxDnsConfig) -> None:
-        self._configs[id] = served
-        self._send({"do": "change", "id": id, **_encode_config(served)})
+    def update_sandbox(self, id: str, config: SandboxDnsConfig) -> None:
+        self._configs[id] = config
+        self._send({"do": "change", "id": id, **_encode_config(config)})
 
     def is_serving(self, id: str) -> bool:
         return id in self._configs
@@ -118,7 +115,6 @@ class ResolverSupervisor:
             self.remove_sandbox(id)
 
     def send_changes(self) -> None:
-        """Send the changed records to the resolver."""
         if self._connection is not None and not self._using_adopted_records:
             self._send_records(self._names.pop_changes())
 
@@ -130,20 +126,20 @@ class ResolverSupervisor:
 
     async def flush(self) -> None:
         """Wait until the resolver, if running, has processed all messages. Restart it if it does not respond."""
-        if (line := self._connection) is not None:
+        if (connection := self._connection) is not None:
             try:
-                await line.sync()
+                await connection.sync()
             except TimeoutError:
                 log.warning("the resolver does not answer: it is started again")
-                line.stop_resolver()
+                connection.stop_resolver()
 
     async def fetch_checksums(self) -> dict[str, int] | None:
         """Return the resolver's checksum for each network, or None if it is not running or still has a previous daemon's records."""
-        line = self._connection
-        if line is None or self._using_adopted_records:
+        connection = self._connection
+        if connection is None or self._using_adopted_records:
             return None
         try:
-            return await line.sync(sums=True)
+            return await connection.sync(sums=True)
         except TimeoutError:
             return {}
 
@@ -168,8 +164,8 @@ class ResolverSupervisor:
             if self._connection is None:
                 await self._wait_until_needed()
                 await self._start_resolver()
-            if (line := self._connection) is not None:
-                await self._handle_connection(line)
+            if (connection := self._connection) is not None:
+                await self._handle_connection(connection)
                 self._connection = None
 
     def close(self) -> None:
@@ -199,12 +195,12 @@ class ResolverSupervisor:
                 )
             finally:
                 listener.close()
-            line = await self._connect()
+            connection = await self._connect()
         except (OSError, TimeoutError, ValueError, subprocess.SubprocessError) as error:
             log.warning("the resolver cannot be started: containers have no names until then", error=str(error))
             await asyncio.sleep(RESTART_DELAY)
             return
-        self._connection, self._adopted, self._using_adopted_records = line, {}, False
+        self._connection, self._adopted, self._using_adopted_records = connection, {}, False
         self._send_all_records()
         for id in list(self._configs):
             await self._resend_sandbox(id)
@@ -222,34 +218,34 @@ class ResolverSupervisor:
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
             sock.connect(str(self._socket_path))
-            line = ResolverConnection(sock)
+            connection = ResolverConnection(sock)
             async with asyncio.timeout(RESOLVER_TIMEOUT * 5):
-                await line.wait_for_hello()
+                await connection.wait_for_hello()
         except BaseException:
             sock.close()
             raise
-        if line.hello["version"] != PROTOCOL_VERSION:
-            line.stop_resolver()
-            line.close()
+        if connection.hello["version"] != PROTOCOL_VERSION:
+            connection.stop_resolver()
+            connection.close()
             raise ValueError("the resolver is of another version")
-        return line
+        return connection
 
-    async def _handle_connection(self, line: ResolverConnection) -> None:
+    async def _handle_connection(self, connection: ResolverConnection) -> None:
         """Handle the connection until the resolver exits or is no longer needed."""
         try:
             async with asyncio.TaskGroup() as group:
                 tasks = [
-                    group.create_task(line.run_writer(), name="to the resolver"),
-                    group.create_task(self._stop_when_idle(line), name="rest of the resolver"),
+                    group.create_task(connection.run_writer(), name="to the resolver"),
+                    group.create_task(self._stop_when_idle(connection), name="rest of the resolver"),
                     group.create_task(self._expire_adopted_records(), name="names of an earlier daemon"),
                 ]
-                async for message in line.messages():
+                async for message in connection.messages():
                     if message["tell"] == "use":
-                        group.create_task(self._activate_vips(line, message["id"], message["vips"]))
+                        group.create_task(self._activate_vips(connection, message["id"], message["vips"]))
                 for task in tasks:
                     task.cancel()
         finally:
-            line.close()
+            connection.close()
         if self._configs:
             log.warning("the resolver ended: it is started again", said=self._read_log_tail())
 
@@ -259,14 +255,14 @@ class ResolverSupervisor:
         except OSError:
             return ""
 
-    async def _stop_when_idle(self, line: ResolverConnection) -> None:
+    async def _stop_when_idle(self, connection: ResolverConnection) -> None:
         """Stop the resolver once it has had no sandboxes for `IDLE_TIMEOUT`."""
         while True:
             self._changed.clear()
             if not self._configs and not self._adopted:
                 if await wait_event(IDLE_TIMEOUT, self._changed):
                     continue
-                line.stop_resolver()
+                connection.stop_resolver()
                 return
             await self._changed.wait()
 
@@ -274,9 +270,9 @@ class ResolverSupervisor:
         await asyncio.sleep(ADOPTED_RECORDS_TIMEOUT)
         self.replace_adopted_records()
 
-    async def _activate_vips(self, line: ResolverConnection, id: str, vips: Sequence[str]) -> None:
+    async def _activate_vips(self, connection: ResolverConnection, id: str, vips: Sequence[str]) -> None:
         await self._callbacks.use(id, vips)
-        line.send({"do": "ready", "id": id, "vips": [*vips]})
+        connection.send({"do": "ready", "id": id, "vips": [*vips]})
 
     async def _resend_sandbox(self, id: str) -> None:
         if id in self._sockets:
@@ -297,11 +293,11 @@ class ResolverSupervisor:
         """Hand a sandbox's sockets to the resolver, or update the config of an adopted sandbox."""
         if self._connection is None:
             return
-        shape = _encode_config(self._configs[id])
+        config = _encode_config(self._configs[id])
         if (sockets := self._sockets.get(id)) is None:
-            self._connection.send({"do": "change", "id": id, **shape})
+            self._connection.send({"do": "change", "id": id, **config})
         else:
-            self._connection.send({"do": "serve", "id": id, **shape}, sockets)
+            self._connection.send({"do": "serve", "id": id, **config}, sockets)
 
     def _send(self, message: Message) -> None:
         if self._connection is not None:
@@ -312,15 +308,15 @@ class ResolverSupervisor:
         self._send_records(self._names.pop_full_state())
         self._send({"do": "commit"})
 
-    def _send_records(self, told: dict[str, dict[str, dict[str, Any]]]) -> None:
-        for network, kinds in told.items():
+    def _send_records(self, changes: dict[str, dict[str, dict[str, Any]]]) -> None:
+        for network, kinds in changes.items():
             for kind, changed in kinds.items():
                 self._send({"do": "names", "network": network, "kind": kind, "changed": changed})
 
 
-def _encode_config(served: SandboxDnsConfig) -> Message:
+def _encode_config(config: SandboxDnsConfig) -> Message:
     return {
-        "zones": [[*zone] for zone in served.zones],
-        "upstreams": [[*server] for server in served.upstreams],
-        "links": [[*link] for link in served.links],
+        "zones": [[*zone] for zone in config.zones],
+        "upstreams": [[*server] for server in config.upstreams],
+        "links": [[*link] for link in config.links],
     }

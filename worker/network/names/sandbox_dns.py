@@ -123,8 +123,8 @@ class SandboxDns:
         return await self._open_sockets(record) if record is not None else None
 
     async def _open_sockets(self, record: SandboxRecord) -> DnsSockets:
-        open_there = partial(namespaces.run_in, self._records.namespace_path(record.id), _replace_sockets)
-        return await self._threads.run(open_there, undo=DnsSockets.close)
+        open_sockets = partial(namespaces.run_in, self._records.namespace_path(record.id), _replace_sockets)
+        return await self._threads.run(open_sockets, undo=DnsSockets.close)
 
     def _build_config(self, record: SandboxRecord) -> SandboxDnsConfig:
         """Build the sandbox's DNS config. A sandbox with only internal networks gets no upstream servers, so no query leaves them."""
@@ -133,8 +133,8 @@ class SandboxDns:
             for network in self._dns_networks(record)
         ]
         spec = record.spec
-        outside = any(endpoint.gateway4 or endpoint.gateway6 for endpoint in record.endpoints)
-        servers = self._etc.effective_resolv_conf(spec).servers if outside else ()
+        has_gateway = any(endpoint.gateway4 or endpoint.gateway6 for endpoint in record.endpoints)
+        servers = self._etc.effective_resolv_conf(spec).servers if has_gateway else ()
         return SandboxDnsConfig(
             zones, [(s, files.is_loopback(s) and s not in spec.dns) for s in servers], _link_aliases(record)
         )
@@ -148,12 +148,12 @@ def _replace_sockets() -> DnsSockets:
 
 
 def _link_aliases(record: SandboxRecord) -> list[tuple[str, str, str]]:
-    wanted = (
+    links = (
         (endpoint.network_id, parse_link(text))
         for endpoint in record.endpoints
         for text in endpoint.settings.links or ()
     )
-    return [(network, alias.lower(), name.lower()) for network, (name, alias) in wanted]
+    return [(network, alias.lower(), name.lower()) for network, (name, alias) in links]
 
 
 def _network_ids(record: SandboxRecord) -> list[str]:

@@ -22,7 +22,7 @@ from worker.network.overlay.overlays import Overlays
 
 
 class Bridges:
-    """Creates, updates and removes bridges. `mark` is the alias prefix of the devices that this daemon owns."""
+    """Creates, updates and removes bridges. `alias_prefix` marks the devices that this daemon owns."""
 
     def __init__(self, mark: str, threads: NamespaceThreads, overlays: Overlays) -> None:
         self._alias_prefix = mark
@@ -95,16 +95,16 @@ class Bridges:
         if network.macvlan_mode:
             network.index, network.mtu = await self._find_macvlan_parent(network)
             return network.index
-        own = self._overlays.node_addresses(network) if network.cluster else None
-        if not network.index or network.node_addresses != own:
+        addresses = self._overlays.node_addresses(network) if network.cluster else None
+        if not network.index or network.node_addresses != addresses:
             network.mtu = await self._overlays.compute_mtu(network)
             network.index = await self._threads.run(
                 partial(
                     links.ensure_bridge,
-                    build_bridge_spec(network, own, alias=f"{self._alias_prefix}{network.name}", fresh=fresh),
+                    build_bridge_spec(network, addresses, alias=f"{self._alias_prefix}{network.name}", fresh=fresh),
                 )
             )
-            network.node_addresses = own
+            network.node_addresses = addresses
         if network.cluster:
             await self._overlays.connect(network)
         return network.index
@@ -118,19 +118,19 @@ class Bridges:
 
 
 def build_bridge_spec(
-    network: LiveNetwork, own: tuple[Interface, ...] | None, *, alias: str = "", fresh: bool = False
+    network: LiveNetwork, node_ips: tuple[Interface, ...] | None, *, alias: str = "", fresh: bool = False
 ) -> BridgeSpec:
     """Build the bridge spec. If the node has an address on the network, the MAC address is derived from it, as other nodes expect."""
     gateways = network.gateways
-    mac = derive_mac((own or gateways)[0].ip) if own or gateways else _mac_from_network_id(network.id)
+    mac = derive_mac((node_ips or gateways)[0].ip) if node_ips or gateways else _mac_from_network_id(network.id)
     return BridgeSpec(
         name=network.options.interface,
         mac=mac,
         mtu=network.mtu,
-        addresses=(*gateways, *(own or ())),
+        addresses=(*gateways, *(node_ips or ())),
         alias=alias,
         fresh=fresh,
-        exact=own is not None,
+        exact=node_ips is not None,
     )
 
 

@@ -73,18 +73,18 @@ def read_entries(sock: NetlinkSocket, index: int) -> ForwardingEntries:
     """
     hosts: dict[str, str] = {}
     bridged = set()
-    for flags, found in _dump_static_entries(sock, _AF_BRIDGE, index):
-        mac = found[_LLADDR].hex(":")
-        if _DST in found:
-            hosts[mac] = str(ip_address(found[_DST]))
+    for flags, attrs in _dump_static_entries(sock, _AF_BRIDGE, index):
+        mac = attrs[_LLADDR].hex(":")
+        if _DST in attrs:
+            hosts[mac] = str(ip_address(attrs[_DST]))
         elif flags & _MASTER or not flags & _SELF:
             bridged.add(mac)
     fdb = {mac: host if mac in bridged else "" for mac, host in hosts.items()}
     neighbours = {}
     for family in (socket.AF_INET, socket.AF_INET6):
-        for _, found in _dump_static_entries(sock, family, index):
-            if _LLADDR in found:
-                neighbours[str(ip_address(found[_DST]))] = found[_LLADDR].hex(":")
+        for _, attrs in _dump_static_entries(sock, family, index):
+            if _LLADDR in attrs:
+                neighbours[str(ip_address(attrs[_DST]))] = attrs[_LLADDR].hex(":")
     return ForwardingEntries(fdb, neighbours)
 
 
@@ -105,8 +105,8 @@ def _new_fdb_entry(index: int, mac: str, host: str) -> Message:
 
 
 def _delete_fdb_entry(index: int, mac: str) -> Iterator[Message]:
-    for where in (_SELF, _MASTER):
-        body = _NDMSG.pack(_AF_BRIDGE, index, _STATIC, where, 0)
+    for flag in (_SELF, _MASTER):
+        body = _NDMSG.pack(_AF_BRIDGE, index, _STATIC, flag, 0)
         yield Message(_DELNEIGH, body + attribute(_LLADDR, _pack_mac(mac)))
 
 

@@ -27,32 +27,32 @@ def announce_mac(bridge: str, addresses: Iterable[IPv4Address | IPv6Address], ma
 
     Do nothing if the bridge is missing.
     """
-    found = [*addresses]
+    ips = [*addresses]
     try:
         index = socket.if_nametoindex(bridge)
         with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
             sender.bind((bridge, 0))
-            for address in found:
+            for address in ips:
                 sender.send(build_announcement(address, bytes.fromhex(mac.replace(":", ""))))
     except OSError:
         return
     with NetlinkSocket() as sock:
-        sock.send_many([forwarding.delete_neighbor(index, str(address)) for address in found], ignore=(errno.ENOENT,))
+        sock.send_many([forwarding.delete_neighbor(index, str(address)) for address in ips], ignore=(errno.ENOENT,))
 
 
 def build_announcement(address: IPv4Address | IPv6Address, mac: bytes) -> bytes:
     """Build a gratuitous ARP reply or an unsolicited neighbor advertisement."""
-    own = address.packed
+    ip = address.packed
     if isinstance(address, IPv4Address):
-        return _BROADCAST_MAC + mac + _ARP + struct.pack("!HHBBH", 1, 0x0800, 6, 4, 2) + (mac + own) * 2
-    body = struct.pack("!I", _OVERRIDE) + own + struct.pack("!BB", _TARGET_MAC, 1) + mac
+        return _BROADCAST_MAC + mac + _ARP + struct.pack("!HHBBH", 1, 0x0800, 6, 4, 2) + (mac + ip) * 2
+    body = struct.pack("!I", _OVERRIDE) + ip + struct.pack("!BB", _TARGET_MAC, 1) + mac
     size = len(body) + 4
-    pseudo = own + _ALL_NODES + struct.pack("!II", size, _ICMPV6)
+    pseudo = ip + _ALL_NODES + struct.pack("!II", size, _ICMPV6)
     message = (
         struct.pack("!BBH", _ADVERTISEMENT, 0, _internet_checksum(pseudo + bytes([_ADVERTISEMENT, 0, 0, 0]) + body))
         + body
     )
-    return _ALL_NODES_MAC + mac + _IPV6 + struct.pack("!IHBB", 6 << 28, size, _ICMPV6, 255) + own + _ALL_NODES + message
+    return _ALL_NODES_MAC + mac + _IPV6 + struct.pack("!IHBB", 6 << 28, size, _ICMPV6, 255) + ip + _ALL_NODES + message
 
 
 def _internet_checksum(data: bytes) -> int:

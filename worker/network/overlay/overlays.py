@@ -80,9 +80,9 @@ class Overlays:
 
     def data_paths(self) -> frozenset[tuple[str, int]]:
         """Return the (address, UDP port) on which each node, including this one, receives overlay traffic."""
-        everyone = [peer for peers in (self._peers or {}).values() for peer in peers]
-        own = {(self._local_node().data_path, peer.port) for peer in everyone[:1] if self._local_node().data_path}
-        return frozenset(own | {(peer.host, peer.port) for peer in everyone})
+        all_peers = [peer for peers in (self._peers or {}).values() for peer in peers]
+        local = {(self._local_node().data_path, peer.port) for peer in all_peers[:1] if self._local_node().data_path}
+        return frozenset(local | {(peer.host, peer.port) for peer in all_peers})
 
     def nodes_preserving_client_ip(self) -> frozenset[str]:
         """Return the IDs of the nodes whose tasks can see the real client IP on published ports."""
@@ -95,15 +95,15 @@ class Overlays:
     async def compute_mtu(self, network: LiveNetwork) -> int:
         """Return the user's MTU, or else the largest that fits the tunnel. On encrypted networks, the user's MTU is capped to fit."""
         local = self._local_node().data_path
-        chosen = configured_mtu(network.model.spec.options)
-        if not network.cluster or not local or (chosen and not network.encrypted):
+        user_mtu = configured_mtu(network.model.spec.options)
+        if not network.cluster or not local or (user_mtu and not network.encrypted):
             return network.options.mtu
         version = ip_address(local).version
         underlay = await self._threads.run(partial(links.underlay_mtu, local)) or options.BRIDGE_MTU
         if not network.encrypted:
             return underlay - VXLAN_OVERHEAD[version]
-        fits = device.mtu_for_underlay(underlay, version) - VXLAN_OVERHEAD[6]
-        return min(fits, network.options.mtu) if chosen else fits
+        max_mtu = device.mtu_for_underlay(underlay, version) - VXLAN_OVERHEAD[6]
+        return min(max_mtu, network.options.mtu) if user_mtu else max_mtu
 
     async def connect(self, network: LiveNetwork) -> None:
         """Sync the network's tunnel to the current peers. The bridge must exist. Idempotent."""
@@ -111,21 +111,21 @@ class Overlays:
             self._wireguard.retain(network)
         if self._peers is None:
             return
-        shown = self._applied.get(network.id)
+        applied = self._applied.get(network.id)
         if network.encrypted and self._local_node().data_path:
             peers = self._network_peers(network, own=False)
             self._wireguard.warn_missing_keys(peers)
             await self._wireguard.prepare_network(network, peers[0].port if peers else 0)
-        wanted = await self._threads.run(partial(self.desired_state, network))
-        if shown == wanted:
+        desired = await self._threads.run(partial(self.desired_state, network))
+        if applied == desired:
             return
         self._applied.pop(network.id, None)  # the state is unknown until the update succeeds
-        if wanted.tunnel is None:
+        if desired.tunnel is None:
             await self._threads.run(partial(tunnels.remove, tunnel_name(network)))
         else:
-            before = shown.entries if shown and shown.tunnel == wanted.tunnel else None
-            await self._threads.run(partial(tunnels.sync_tunnel, wanted.tunnel, before, wanted.entries))
-        self._applied[network.id] = wanted
+            before = applied.entries if applied and applied.tunnel == desired.tunnel else None
+            await self._threads.run(partial(tunnels.sync_tunnel, desired.tunnel, before, desired.entries))
+        self._applied[network.id] = desired
 
     def desired_state(self, network: LiveNetwork) -> OverlayState:
         """Compute the network's desired tunnel and entries from the current peers."""
@@ -150,14 +150,14 @@ class Overlays:
             await self._wireguard.release(network)
 
     def _network_peers(self, network: LiveNetwork, *, own: bool) -> list[Peer]:
-        here = self._local_node().node_id
-        return [peer for peer in (self._peers or {}).get(network.id, ()) if (peer.node_id == here) == own]
+        local_id = self._local_node().node_id
+        return [peer for peer in (self._peers or {}).get(network.id, ()) if (peer.node_id == local_id) == own]
 
     def _track_other_family_nodes(self, peers: Sequence[Peer]) -> None:
         """Track the nodes whose data path uses the other IP version, and warn once about each. One tunnel cannot serve both versions."""
         local = self._local_node().data_path
-        six = ":" in local
-        foreign = {peer.node_id for peer in peers if (":" in peer.host) != six} if local else set()
+        ipv6 = ":" in local
+        foreign = {peer.node_id for peer in peers if (":" in peer.host) != ipv6} if local else set()
         for node_id in foreign - self._other_family_nodes:
             log.warning(
                 "a node has an address of the other IP version: it can be reached on encrypted networks only",
@@ -166,20 +166,20 @@ class Overlays:
         self._other_family_nodes = foreign
 
     def _build_tunnel_spec(
-        self, network: LiveNetwork, peers: list[Peer], shown: OverlayState | None
+        self, network: LiveNetwork, peers: list[Peer], applied: OverlayState | None
     ) -> VxlanSpec | None:
         """Return the tunnel spec, or None if there are no remote peers. An existing tunnel is kept after its last peer leaves."""
         local = self._local_node().data_path
         if not local:
             return None
-        former = shown.tunnel if shown else None
-        if not peers and former is None:
+        previous = applied.tunnel if applied else None
+        if not peers and previous is None:
             return None
         return VxlanSpec(
             interface=tunnel_name(network),
             bridge=network.index,
             vni=network.model.vni,
-            port=peers[0].port if peers or former is None else former.port,
+            port=peers[0].port if peers or previous is None else previous.port,
             local="" if network.encrypted else tunnels.select_source_address(local),
             link=self._wireguard.device_index if network.encrypted else 0,
             mtu=network.mtu,

@@ -65,8 +65,8 @@ def remove(interface: str) -> None:
 
 def _find_index(sock: NetlinkSocket, tunnel: VxlanSpec) -> int:
     """Return the tunnel's index, or 0 if it is missing or the device with its name has different settings."""
-    index, *kind = rtnl.get_vxlan(sock, tunnel.interface) or (0,)
-    return index if kind == [tunnel.vni, tunnel.port, tunnel.local, tunnel.link] else 0
+    index, *settings = rtnl.get_vxlan(sock, tunnel.interface) or (0,)
+    return index if settings == [tunnel.vni, tunnel.port, tunnel.local, tunnel.link] else 0
 
 
 def _ensure_device(sock: NetlinkSocket, tunnel: VxlanSpec) -> int:

@@ -49,11 +49,11 @@ class RelayListener:
         for sock in self._sockets:
             sock.close()
 
-    async def _accept(self, listening: socket.socket) -> None:
+    async def _accept(self, listener: socket.socket) -> None:
         loop = asyncio.get_running_loop()
         while True:
             try:
-                client, _ = await loop.sock_accept(listening)
+                client, _ = await loop.sock_accept(listener)
             except OSError as error:
                 if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.ECONNABORTED):
                     raise
@@ -74,11 +74,11 @@ class RelayListener:
                 _reset_on_close(client)
 
     async def _send_header_and_copy(self, client: socket.socket, backend: socket.socket) -> None:
-        said = build_proxy_header(
+        header = build_proxy_header(
             self.port.version, _strip_zone(client.getpeername()), _strip_zone(client.getsockname())
         )
         try:
-            await asyncio.get_running_loop().sock_sendall(backend, said)
+            await asyncio.get_running_loop().sock_sendall(backend, header)
             await copy_bidirectional(client, backend)
         except* OSError:
             _reset_on_close(client)
@@ -87,9 +87,9 @@ class RelayListener:
     async def _connect(self) -> socket.socket:
         """Connect to the next available backend, round-robin. Raises OSError if none accepts."""
         failure = OSError(errno.ECONNREFUSED, "no task takes connections")
-        for address, number in self._backends_round_robin():
+        for address, port in self._backends_round_robin():
             try:
-                return await _connect_to_backend(address, number, self.port.sources)
+                return await _connect_to_backend(address, port, self.port.sources)
             except OSError as error:
                 failure = error
         raise failure
@@ -97,17 +97,17 @@ class RelayListener:
     def _backends_round_robin(self) -> Iterator[tuple[str, int]]:
         backends = self.port.backends
         self._round_robin_index += 1
-        for number in range(len(backends)):
-            yield backends[(self._round_robin_index + number) % len(backends)]
+        for offset in range(len(backends)):
+            yield backends[(self._round_robin_index + offset) % len(backends)]
 
 
-def _open_listener(family: socket.AddressFamily, address: str, number: int) -> socket.socket:
+def _open_listener(family: socket.AddressFamily, address: str, port: int) -> socket.socket:
     sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        sock.bind((address, number))
+        sock.bind((address, port))
         sock.listen(BACKLOG)
     except OSError:
         sock.close()
@@ -115,14 +115,14 @@ def _open_listener(family: socket.AddressFamily, address: str, number: int) -> s
     return sock
 
 
-async def _connect_to_backend(address: str, number: int, sources: list[str]) -> socket.socket:
+async def _connect_to_backend(address: str, port: int, sources: list[str]) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
-        if own := next((source for source in sources if (":" in source) == (":" in address)), ""):
-            sock.bind((own, 0))
+        if local := next((source for source in sources if (":" in source) == (":" in address)), ""):
+            sock.bind((local, 0))
         async with asyncio.timeout(CONNECT_TIMEOUT):
-            await asyncio.get_running_loop().sock_connect(sock, (address, number))
+            await asyncio.get_running_loop().sock_connect(sock, (address, port))
     except BaseException as error:
         sock.close()
         if isinstance(error, TimeoutError):
@@ -132,7 +132,6 @@ async def _connect_to_backend(address: str, number: int, sources: list[str]) -> 
 
 
 def _strip_zone(address: tuple[str, int]) -> tuple[str, int]:
-    """Remove the zone suffix from a link-local address."""
     return address[0].partition("%")[0], address[1]
 
 
@@ -141,33 +140,33 @@ def _reset_on_close(sock: socket.socket) -> None:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
 
 
-def build_proxy_header(version: str, client: tuple[str, int], asked: tuple[str, int]) -> bytes:
+def build_proxy_header(version: str, client: tuple[str, int], server: tuple[str, int]) -> bytes:
     """Build the PROXY protocol header (`version` is v1 or v2), as specified in HAProxy's proxy-protocol.txt.
 
-    `client` and `asked` are the source and destination (address, port), and must have the same IP version.
+    `client` and `server` are the source and destination (address, port), and must have the same IP version.
     """
     family = socket.AF_INET6 if ":" in client[0] else socket.AF_INET
     if version == "v1":
-        word = "TCP6" if family == socket.AF_INET6 else "TCP4"
-        return f"PROXY {word} {client[0]} {asked[0]} {client[1]} {asked[1]}\r\n".encode()
-    addresses = b"".join(socket.inet_pton(family, address) for address, _ in (client, asked))
-    body = addresses + struct.pack("!HH", client[1], asked[1])
+        protocol = "TCP6" if family == socket.AF_INET6 else "TCP4"
+        return f"PROXY {protocol} {client[0]} {server[0]} {client[1]} {server[1]}\r\n".encode()
+    addresses = b"".join(socket.inet_pton(family, address) for address, _ in (client, server))
+    body = addresses + struct.pack("!HH", client[1], server[1])
     return _V2_SIGNATURE + struct.pack("!BBH", _V2_PROXY_COMMAND, _V2_FAMILY_CODES[family], len(body)) + body
 
 
-async def copy_bidirectional(one: socket.socket, other: socket.socket) -> None:
+async def copy_bidirectional(left: socket.socket, right: socket.socket) -> None:
     """Copy data in both directions, propagating half-closes.
 
     Raises OSError if either connection fails; the caller must then reset both.
     """
     async with asyncio.TaskGroup() as group:
-        group.create_task(_copy(one, other))
-        group.create_task(_copy(other, one))
+        group.create_task(_copy(left, right))
+        group.create_task(_copy(right, left))
 
 
 async def _copy(source: socket.socket, target: socket.socket) -> None:
     loop = asyncio.get_running_loop()
-    turns = 0
+    copies = 0
     while True:
         try:
             count = source.recv_into(_BUFFER)
@@ -182,7 +181,7 @@ async def _copy(source: socket.socket, target: socket.socket) -> None:
             sent = 0
         if sent < count:
             await loop.sock_sendall(target, bytes(_BUFFER[sent:count]))
-        elif (turns := turns + 1) % _COPIES_PER_YIELD == 0:
+        elif (copies := copies + 1) % _COPIES_PER_YIELD == 0:
             await asyncio.sleep(0)
     target.shutdown(socket.SHUT_WR)
 

@@ -30,10 +30,10 @@ class Relay:
         """Apply configs from one daemon until it disconnects."""
         try:
             while line := await reader.readline():
-                answer = self._apply_config(msgspec.json.decode(line, type=RelayConfig))
-                writer.write(msgspec.json.encode(answer) + b"\n")
+                response = self._apply_config(msgspec.json.decode(line, type=RelayConfig))
+                writer.write(msgspec.json.encode(response) + b"\n")
                 await writer.drain()
-                if not self._listeners and not answer.failed:
+                if not self._listeners and not response.failed:
                     self.finished.set()
         except (OSError, ValueError):
             pass  # the next daemon sends the full config
@@ -59,19 +59,19 @@ async def serve(path: Path) -> None:
     async with asyncio.TaskGroup() as group:
         relay = Relay(group)
         path.unlink(missing_ok=True)
-        old = os.umask(0o177)
+        old_umask = os.umask(0o177)
         try:
             server = await asyncio.start_unix_server(relay.handle_daemon, path, limit=MAX_CONFIG_SIZE)
         finally:
-            os.umask(old)
+            os.umask(old_umask)
         await relay.finished.wait()
         path.unlink(missing_ok=True)
         server.close()
 
 
 def main(arguments: list[str]) -> int:
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each connection needs two descriptors
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # each connection needs two descriptors
     asyncio311.patch_asyncio()
     asyncio.run(serve(Path(arguments[0])))
     return 0

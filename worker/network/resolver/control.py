@@ -34,7 +34,7 @@ IDLE_EXIT_TIMEOUT = 10.0  # exit after this many seconds without a daemon or san
 
 
 class ControlServer:
-    """Accepts daemon connections on `listener` and applies their messages. `pins` is the directory of pinned sandbox namespaces."""
+    """Accepts daemon connections on `listener` and applies their messages."""
 
     def __init__(self, loop: EventLoop, listener: socket.socket, pins: str) -> None:
         self._loop, self._listener, self._namespaces_dir = loop, listener, pins
@@ -49,13 +49,13 @@ class ControlServer:
 
     def _accept(self) -> None:
         try:
-            line, _ = self._listener.accept()
+            connection, _ = self._listener.accept()
         except OSError:
             return
         self._disconnect()
-        line.setblocking(False)
-        self._connection, self._idle_seconds = line, 0.0
-        self._loop.watch(line.fileno(), self._receive)
+        connection.setblocking(False)
+        self._connection, self._idle_seconds = connection, 0.0
+        self._loop.watch(connection.fileno(), self._receive)
         clients = {id: [*client.reachable_vips] for id, client in self._server.clients.items()}
         self._send_message({"tell": "hello", "version": PROTOCOL_VERSION, "clients": clients})
 
@@ -69,14 +69,14 @@ class ControlServer:
     def _receive(self) -> None:
         assert self._connection is not None
         try:
-            goes_on = self._incoming.read(self._connection)
+            connected = self._incoming.read(self._connection)
             for message in self._incoming.messages():
                 self._handle_message(message)
         except BlockingIOError:
             return
         except (OSError, ValueError):
-            goes_on = False
-        if not goes_on:
+            connected = False
+        if not connected:
             self._disconnect()
 
     def _handle_message(self, message: Message) -> None:

@@ -43,15 +43,15 @@ class Upstreams:
 
     def open(self, server: tuple[str, bool], *, udp: bool) -> socket.socket:
         """Start a non-blocking connection to the server and return the socket. Raises OSError."""
-        address, at_home = server
-        if at_home:
+        address, from_host = server
+        if from_host:
             return _start_connection(address, udp=udp)
         with enter_namespace(self._namespace):
             return _start_connection(address, udp=udp)
 
 
 class ForwardedQuery:
-    """Forwards one query. `done` receives the response, or None if no server responds. It is never called from within `start`."""
+    """Forwards one query. `on_done` receives the response, or None if no server responds. It is never called from within `start`."""
 
     def __init__(
         self, loop: EventLoop, upstreams: Upstreams, query: bytes, done: Callable[[bytes | None], None], *, udp: bool
@@ -112,8 +112,8 @@ class ForwardedQuery:
         if not data:
             self._handle_failure()
         elif len(self._read_buffer) >= 2 + size > 2:
-            answer = self._read_buffer[2 : 2 + size]
-            self._handle_response(answer) if wire.is_response_to(self._query, answer) else self._handle_failure()
+            response = self._read_buffer[2 : 2 + size]
+            self._handle_response(response) if wire.is_response_to(self._query, response) else self._handle_failure()
 
     def _handle_response(self, data: bytes) -> None:
         if wire.rcode(data) in _RETRYABLE_RCODES:
@@ -154,13 +154,13 @@ def _start_connection(address: str, *, udp: bool) -> socket.socket:
 @contextmanager
 def enter_namespace(namespace: int) -> Iterator[None]:
     """Temporarily switch this single-threaded process to the network namespace with this descriptor. Raises OSError."""
-    enter, home = _load_setns(), _host_namespace_fd()
-    if enter(namespace, _NEWNET):
+    setns, host_fd = _load_setns(), _host_namespace_fd()
+    if setns(namespace, _NEWNET):
         raise OSError("the namespace cannot be entered")
     try:
         yield
     finally:
-        if enter(home, _NEWNET):
+        if setns(host_fd, _NEWNET):
             os._exit(70)  # must not keep serving from a container's namespace
 
 

@@ -34,8 +34,8 @@ class FrameReader:
 
     def read(self, sock: socket.socket) -> bool:
         """Read the available data. Return False at EOF. Raises BlockingIOError or OSError."""
-        data, files, _, _ = socket.recv_fds(sock, _READ_SIZE, _MAX_FDS_PER_READ)
-        self.files += files
+        data, fds, _, _ = socket.recv_fds(sock, _READ_SIZE, _MAX_FDS_PER_READ)
+        self.files += fds
         self._data += data
         return bool(data)
 
@@ -53,10 +53,10 @@ class FrameReader:
 
     def pop_fds(self, count: int) -> list[int]:
         """Remove and return the `count` descriptors of a message. They arrive with its first byte."""
-        taken, self.files = self.files[:count], self.files[count:]
-        return taken
+        fds, self.files = self.files[:count], self.files[count:]
+        return fds
 
     def close(self) -> None:
-        for file in self.files:
-            os.close(file)
+        for fd in self.files:
+            os.close(fd)
         self.files = []

@@ -34,21 +34,21 @@ class EventLoop:
         self._timers: list[Timer] = []
         self._stopped = False
 
-    def watch(self, file: int, call: Callable[[], None], events: int = READABLE) -> None:
+    def watch(self, fd: int, callback: Callable[[], None], events: int = READABLE) -> None:
         """Set the callback and events for a descriptor, replacing any earlier registration."""
-        if file in self._callbacks:
-            self._epoll.modify(file, events)
+        if fd in self._callbacks:
+            self._epoll.modify(fd, events)
         else:
-            self._epoll.register(file, events)
-        self._callbacks[file] = call
+            self._epoll.register(fd, events)
+        self._callbacks[fd] = callback
 
-    def unwatch(self, file: int) -> None:
+    def unwatch(self, fd: int) -> None:
         """Unregister a descriptor. Call this before closing it. Idempotent."""
-        if self._callbacks.pop(file, None) is not None:
-            self._epoll.unregister(file)
+        if self._callbacks.pop(fd, None) is not None:
+            self._epoll.unregister(fd)
 
-    def call_later(self, seconds: float, call: Callable[[], None]) -> Timer:
-        timer = Timer(time.monotonic() + seconds, call)
+    def call_later(self, seconds: float, callback: Callable[[], None]) -> Timer:
+        timer = Timer(time.monotonic() + seconds, callback)
         heapq.heappush(self._timers, timer)
         return timer
 
@@ -57,9 +57,9 @@ class EventLoop:
 
     def run(self) -> None:
         while not self._stopped:
-            for file, _ in self._epoll.poll(self._poll_timeout()):
-                if (call := self._callbacks.get(file)) is not None:
-                    call()
+            for fd, _ in self._epoll.poll(self._poll_timeout()):
+                if (callback := self._callbacks.get(fd)) is not None:
+                    callback()
             while self._timers and (self._timers[0].call is None or self._timers[0].when <= time.monotonic()):
                 if (due := heapq.heappop(self._timers).call) is not None:
                     due()

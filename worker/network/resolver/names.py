@@ -28,8 +28,8 @@ class Zone:
     def contains(self, address: str) -> bool:
         data = _pack_address(address)
         return any(
-            len(data) == len(subnet) and int.from_bytes(data, "big") >> rest == int.from_bytes(subnet, "big") >> rest
-            for rest, subnet in self._subnets
+            len(data) == len(subnet) and int.from_bytes(data, "big") >> shift == int.from_bytes(subnet, "big") >> shift
+            for shift, subnet in self._subnets
         )
 
 
@@ -49,12 +49,12 @@ class RecordStore:
     def apply_changes(self, network: str, kind: str, changed: dict[str, Any]) -> None:
         """Apply changed values by key. None deletes the key."""
         networks = self._networks if self._staged is None else self._staged
-        known = networks.setdefault(network, {kind: {} for kind in RECORD_KINDS})[kind]
+        records = networks.setdefault(network, {kind: {} for kind in RECORD_KINDS})[kind]
         for key, value in changed.items():
             if value is None:
-                known.pop(key, None)
+                records.pop(key, None)
             else:
-                known[key] = value
+                records[key] = value
 
     def checksums(self) -> dict[str, int]:
         """Return the checksum of each network's records."""
@@ -68,14 +68,14 @@ class RecordStore:
 
         "name.network" restricts the lookup to that network.
         """
-        found: list[str] | None = None
+        result: list[str] | None = None
         for zone in zones:
             names = self._records(zone, "names")
             for candidate in _lookup_candidates(name, zone):
-                here = names.get(candidate)
-                if here is not None:
-                    found = here if found is None else [*found, *(a for a in here if a not in found)]
-        return found
+                matches = names.get(candidate)
+                if matches is not None:
+                    result = matches if result is None else [*result, *(a for a in matches if a not in result)]
+        return result
 
     def task_addresses(self, name: str, zones: Sequence[Zone]) -> list[str]:
         """Return the addresses of the service's ready tasks."""
@@ -85,14 +85,14 @@ class RecordStore:
         """Return (port, task name) for each target of an SRV name such as "_http._tcp.web"."""
         for zone in zones:
             for candidate in _lookup_candidates(name, zone):
-                if (found := self._records(zone, "targets").get(candidate)) is not None:
-                    return [(port, target + zone.suffix) for port, target in found]
+                if (targets := self._records(zone, "targets").get(candidate)) is not None:
+                    return [(port, target + zone.suffix) for port, target in targets]
         return None
 
     def reverse_lookup(self, address: str, zones: Sequence[Zone]) -> str | None:
         for zone in zones:
-            if found := self._records(zone, "owners").get(address):
-                return f"{found}.{zone.name}"
+            if owner := self._records(zone, "owners").get(address):
+                return f"{owner}.{zone.name}"
         return None
 
     def is_reserved_name(self, name: str, zones: Sequence[Zone]) -> bool:
@@ -111,13 +111,13 @@ class RecordStore:
         return any(zone.contains(address) for zone in zones)
 
     def _records(self, zone: Zone, kind: str) -> dict[str, Any]:
-        found = self._networks.get(zone.id)
-        return found[kind] if found is not None else {}
+        records = self._networks.get(zone.id)
+        return records[kind] if records is not None else {}
 
 
 def checksum(kinds: dict[str, dict[str, Any]]) -> int:
     """Return a checksum of one network's records that is comparable between the daemon and the resolver."""
-    return crc32(json.dumps({kind: known for kind, known in kinds.items() if known}, sort_keys=True).encode())
+    return crc32(json.dumps({kind: records for kind, records in kinds.items() if records}, sort_keys=True).encode())
 
 
 def _lookup_candidates(name: str, zone: Zone) -> tuple[str, ...]:

@@ -54,13 +54,13 @@ class SandboxClient:
         for zone in self.zones:
             for _, alias, name in (link for link in links if link[0] == zone.id):
                 self.links.setdefault(alias, []).append((zone, name))
-        self.upstreams = Upstreams([(address, at_home) for address, at_home in upstreams], self.namespace)
+        self.upstreams = Upstreams([(address, from_host) for address, from_host in upstreams], self.namespace)
 
     def close(self) -> None:
         for forward in self.forwards:
             forward.cancel()
-        for conversation in self.tcp_connections:
-            conversation.cancel()
+        for connection in self.tcp_connections:
+            connection.cancel()
         self.udp.close()
         self.tcp.close()
         os.close(self.namespace)
@@ -68,9 +68,8 @@ class SandboxClient:
 
 class DnsServer:
     """Serves DNS for all sandboxes.
-
-    `ask` requests that the daemon make VIPs reachable from a sandbox, and returns False if no daemon is connected. The daemon's
-    response results in a call to `mark_vips_reachable`.
+    `request_vips` requests that the daemon make VIPs reachable from a sandbox, and returns False if no daemon is connected. The
+    daemon's response results in a call to `mark_vips_reachable`.
     """
 
     def __init__(self, loop: EventLoop, names: RecordStore, ask: Callable[[str, list[str]], bool]) -> None:
@@ -95,8 +94,8 @@ class DnsServer:
     def mark_vips_reachable(self, id: str, vips: Sequence[str]) -> None:
         if (client := self.clients.get(id)) is not None:
             client.reachable_vips.update(vips)
-        for go_on in self._vip_waiters.pop(id, ()):
-            go_on()
+        for resume in self._vip_waiters.pop(id, ()):
+            resume()
 
     def prune_vips(self) -> None:
         """Drop deleted VIPs from every sandbox's reachable set, because another service may reuse the address."""
@@ -114,14 +113,14 @@ class DnsServer:
             return
         addresses = self._resolve(client, query.name)
         if addresses is not None:
-            if waited_for := self._unreachable_vips(client, addresses):
-                self._reply_after_vip_setup(client, query, waited_for, reply, udp=udp)
+            if pending_vips := self._unreachable_vips(client, addresses):
+                self._reply_after_vip_setup(client, query, pending_vips, reply, udp=udp)
                 return
             reply(_address_response(query, addresses, udp=udp))
             return
-        reply_or_none = self._non_address_response(client, query, udp=udp)
-        if reply_or_none is not None:
-            reply(reply_or_none)
+        response = self._non_address_response(client, query, udp=udp)
+        if response is not None:
+            reply(response)
             return
         if not client.upstreams:
             reply(wire.build_response(query, [], ttl=TTL, rcode=wire.NXDOMAIN, udp=udp))
@@ -187,9 +186,9 @@ class DnsServer:
             reply(wire.build_response(query, [], ttl=0, rcode=wire.SERVFAIL, udp=udp))
             return
 
-        def on_done(answer: bytes | None) -> None:
+        def on_done(response: bytes | None) -> None:
             client.forwards.discard(forward)
-            reply(answer or wire.build_response(query, [], ttl=0, rcode=wire.SERVFAIL, udp=udp))
+            reply(response or wire.build_response(query, [], ttl=0, rcode=wire.SERVFAIL, udp=udp))
 
         forward = ForwardedQuery(self._loop, client.upstreams, data, on_done, udp=udp)
         client.forwards.add(forward)
@@ -203,7 +202,7 @@ class DnsServer:
                 data, address = client.udp.recvfrom(4096)
             except OSError:
                 return
-            self.handle_query(client, data, lambda answer, to=address: _send_datagram(client, answer, to), udp=True)  # type: ignore[misc]
+            self.handle_query(client, data, lambda response, to=address: _send_datagram(client, response, to), udp=True)  # type: ignore[misc]
 
     def _accept(self, client: SandboxClient) -> None:
         try:
@@ -218,10 +217,10 @@ class DnsServer:
         def handle_tcp_query(data: bytes, reply: Reply) -> None:
             self.handle_query(client, data, reply, udp=False)
 
-        conversation = DnsTcpConnection(
-            self._loop, connection, handle_tcp_query, lambda: client.tcp_connections.discard(conversation)
+        handler = DnsTcpConnection(
+            self._loop, connection, handle_tcp_query, lambda: client.tcp_connections.discard(handler)
         )
-        client.tcp_connections.add(conversation)
+        client.tcp_connections.add(handler)
 
 
 def _address_response(query: Query, addresses: Sequence[str], *, udp: bool) -> bytes:

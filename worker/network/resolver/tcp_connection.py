@@ -13,8 +13,8 @@ READ_SIZE = 1 << 16
 
 class DnsTcpConnection:
     """Serves one TCP client.
-
-    `ask` receives each query and a callback for the response. `over` is called when the connection closes, except after `cancel`.
+    `handle_query` receives each query and a callback for the response. `on_close` is called when the connection closes, except
+    after `cancel`.
     """
 
     def __init__(
@@ -58,17 +58,17 @@ class DnsTcpConnection:
         size = int.from_bytes(self._read_buffer[:2], "big")
         if self._query_pending or self._write_buffer or len(self._read_buffer) < 2 + size or len(self._read_buffer) < 2:
             return
-        question, self._read_buffer = self._read_buffer[2 : 2 + size], self._read_buffer[2 + size :]
+        message, self._read_buffer = self._read_buffer[2 : 2 + size], self._read_buffer[2 + size :]
         self._query_pending = True
-        self._handle_query(question, self._reply)
+        self._handle_query(message, self._reply)
 
-    def _reply(self, answer: bytes) -> None:
+    def _reply(self, response: bytes) -> None:
         if self._socket.fileno() < 0:
             return  # closed in the meantime
         self._query_pending = False
         self._timer.cancel()
         self._timer = self._loop.call_later(IDLE_TIMEOUT, self._close)
-        self._write_buffer = len(answer).to_bytes(2, "big") + answer
+        self._write_buffer = len(response).to_bytes(2, "big") + response
         self._send()
 
     def _send(self) -> None:

@@ -85,14 +85,14 @@ def build_response(
     use the rest.
     """
     tail = b"\0" + _RECORD.pack(OPT, _EDNS_LIMIT, 0, 0) if query.edns else b""
-    left = (query.limit if udp else 65535) - _HEADER.size - len(query.question) - len(tail)
-    body, count = _take_fitting([_encode_record(_QUESTION_NAME_POINTER, record, ttl) for record in records], left)
-    more, added = _take_fitting(
-        [_encode_record(encode_name(name), record, ttl) for name, record in extra], left - len(body)
+    space = (query.limit if udp else 65535) - _HEADER.size - len(query.question) - len(tail)
+    body, count = _take_fitting([_encode_record(_QUESTION_NAME_POINTER, record, ttl) for record in records], space)
+    additional, extra_count = _take_fitting(
+        [_encode_record(encode_name(name), record, ttl) for name, record in extra], space - len(body)
     )
     flags = 0x8480 | (query.flags & 0x0110) | rcode | (0x0200 if count < len(records) else 0)
-    head = _HEADER.pack(query.id, flags, 1, count, 0, added + int(query.edns))
-    return head + query.question + body + more + tail
+    head = _HEADER.pack(query.id, flags, 1, count, 0, extra_count + int(query.edns))
+    return head + query.question + body + additional + tail
 
 
 def _encode_record(name: bytes, record: Record, ttl: int) -> bytes:
@@ -102,10 +102,10 @@ def _encode_record(name: bytes, record: Record, ttl: int) -> bytes:
 
 def _take_fitting(records: Sequence[bytes], size: int) -> tuple[bytes, int]:
     """Return the leading records that fit in `size` bytes, concatenated, and their count."""
-    taken, count = 0, 0
+    total, count = 0, 0
     for record in records:
-        taken += len(record)
-        if taken > size:
+        total += len(record)
+        if total > size:
             break
         count += 1
     return b"".join(records[:count]), count
@@ -152,10 +152,10 @@ def is_response_to(query: bytes, response: bytes) -> bool:
         return True  # error responses may omit the question
     try:
         _, end = _parse_name(query, _HEADER.size)
-        _, other = _parse_name(response, _HEADER.size)
+        _, response_end = _parse_name(response, _HEADER.size)
     except (IndexError, ValueError):
         return False
-    return query[_HEADER.size : end + 4].lower() == response[_HEADER.size : other + 4].lower()
+    return query[_HEADER.size : end + 4].lower() == response[_HEADER.size : response_end + 4].lower()
 
 
 def rcode(response: bytes) -> int:

@@ -47,7 +47,7 @@ class DefaultRoute(msgspec.Struct, frozen=True):
 
 
 def open_sandbox(
-    path: Path, wires: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute], *, dns: bool, users: str = ""
+    path: Path, specs: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute], *, dns: bool, users: str = ""
 ) -> DnsSockets | None:
     """Create and pin the namespace and add its interfaces. If `dns` is set, also open and return the resolver's sockets."""
 
@@ -59,7 +59,7 @@ def open_sandbox(
     sock, sockets = namespaces.create(path, set_up_namespace, users)
     with sock:
         try:
-            _add_interfaces(path, sock, wires, routes)
+            _add_interfaces(path, sock, specs, routes)
         except BaseException:
             if sockets:
                 sockets.close()
@@ -67,28 +67,28 @@ def open_sandbox(
     return sockets
 
 
-def attach(path: Path, wire: InterfaceSpec, routes: Sequence[DefaultRoute]) -> None:
+def attach(path: Path, spec: InterfaceSpec, routes: Sequence[DefaultRoute]) -> None:
     """Add an interface to an open sandbox and set its default routes."""
     with namespaces.run_in(path, NetlinkSocket) as sock:
-        _add_interfaces(path, sock, [wire], routes)
+        _add_interfaces(path, sock, [spec], routes)
 
 
-def repair_interfaces(path: Path, wires: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute]) -> None:
+def repair_interfaces(path: Path, specs: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute]) -> None:
     """Restore the interfaces and routes of an open sandbox. A veth pair with a missing end is recreated."""
     with namespaces.run_in(path, NetlinkSocket) as inside, NetlinkSocket() as host:
-        for wire in wires:
-            endpoint = wire.endpoint
-            port = None if wire.macvlan else rtnl.get_link(host, endpoint.host_interface)
-            found = rtnl.get_link(inside, endpoint.interface)
-            if found is None or (port is None and not wire.macvlan):
+        for spec in specs:
+            endpoint = spec.endpoint
+            port = None if spec.macvlan else rtnl.get_link(host, endpoint.host_interface)
+            link = rtnl.get_link(inside, endpoint.interface)
+            if link is None or (port is None and not spec.macvlan):
                 remove(path, endpoint)
-                _add_interfaces(path, inside, [wire], ())
+                _add_interfaces(path, inside, [spec], ())
                 continue
             if port is not None:
                 rtnl.disable_link_local(host, endpoint.host_interface)
-                host.send(rtnl.set_up_port(endpoint.host_interface, wire.bridge), rtnl.set_mtu(port.index, wire.mtu))
-                _configure_bridge_port(host, port.index, wire)
-            inside.send(rtnl.set_mac(found.index, endpoint.mac), rtnl.set_mtu(found.index, wire.mtu))
+                host.send(rtnl.set_up_port(endpoint.host_interface, spec.bridge), rtnl.set_mtu(port.index, spec.mtu))
+                _configure_bridge_port(host, port.index, spec)
+            inside.send(rtnl.set_mac(link.index, endpoint.mac), rtnl.set_mtu(link.index, spec.mtu))
             _configure_interface(path, inside, endpoint)
         _set_default_routes(inside, routes)
 
@@ -115,9 +115,9 @@ def close_sandbox(path: Path, endpoints: Sequence[Endpoint]) -> None:
     down, they no longer affect the bridge or conflict with a new macvlan interface that has the same MAC address.
     """
     _set_links_down(endpoint.host_interface for endpoint in endpoints)
-    if alone := [endpoint.interface for endpoint in endpoints if not endpoint.host_interface]:
+    if macvlans := [endpoint.interface for endpoint in endpoints if not endpoint.host_interface]:
         with suppress(OSError):  # the namespace does not exist
-            namespaces.run_in(path, partial(_set_links_down, alone))
+            namespaces.run_in(path, partial(_set_links_down, macvlans))
     namespaces.remove(path)
 
 
@@ -129,34 +129,34 @@ def _set_links_down(interfaces: Iterable[str]) -> None:
 
 
 def _add_interfaces(
-    path: Path, inside: NetlinkSocket, wires: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute]
+    path: Path, inside: NetlinkSocket, specs: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute]
 ) -> None:
-    if not wires:
+    if not specs:
         return
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         with NetlinkSocket() as host:
-            for wire in wires:
-                _create_interface(host, descriptor, wire)
+            for spec in specs:
+                _create_interface(host, descriptor, spec)
     finally:
         os.close(descriptor)
-    indices = {wire.endpoint.interface: _configure_interface(path, inside, wire.endpoint) for wire in wires}
+    indices = {spec.endpoint.interface: _configure_interface(path, inside, spec.endpoint) for spec in specs}
     _set_default_routes(inside, routes, indices)
 
 
-def _create_interface(host: NetlinkSocket, namespace: int, wire: InterfaceSpec) -> None:
-    endpoint = wire.endpoint
-    if wire.macvlan:
+def _create_interface(host: NetlinkSocket, namespace: int, spec: InterfaceSpec) -> None:
+    endpoint = spec.endpoint
+    if spec.macvlan:
         host.send(
             rtnl.new_macvlan(
-                endpoint.interface, wire.bridge, wire.macvlan, wire.mtu, mac=endpoint.mac, namespace=namespace
+                endpoint.interface, spec.bridge, spec.macvlan, spec.mtu, mac=endpoint.mac, namespace=namespace
             )
         )
         return
     pair = rtnl.new_veth(
         endpoint.host_interface,
-        wire.bridge,
-        wire.mtu,
+        spec.bridge,
+        spec.mtu,
         peer_name=endpoint.interface,
         peer_mac=endpoint.mac,
         peer_namespace=namespace,
@@ -173,15 +173,15 @@ def _create_interface(host: NetlinkSocket, namespace: int, wire: InterfaceSpec) 
         ) from None
     rtnl.disable_link_local(host, endpoint.host_interface)
     host.send(rtnl.set_up_port(endpoint.host_interface))
-    if (wire.isolated or endpoint.derived_mac) and (port := rtnl.get_link(host, endpoint.host_interface)):
-        _configure_bridge_port(host, port.index, wire)
+    if (spec.isolated or endpoint.derived_mac) and (port := rtnl.get_link(host, endpoint.host_interface)):
+        _configure_bridge_port(host, port.index, spec)
 
 
-def _configure_bridge_port(host: NetlinkSocket, port: int, wire: InterfaceSpec) -> None:
-    if wire.isolated:
+def _configure_bridge_port(host: NetlinkSocket, port: int, spec: InterfaceSpec) -> None:
+    if spec.isolated:
         host.send(rtnl.isolate_port(port))
-    if usual := wire.endpoint.derived_mac:
-        host.send(new_bridge_fdb_entry(port, usual))
+    if mac := spec.endpoint.derived_mac:
+        host.send(new_bridge_fdb_entry(port, mac))
 
 
 def _configure_interface(path: Path, inside: NetlinkSocket, endpoint: Endpoint) -> int:
@@ -196,17 +196,17 @@ def _configure_interface(path: Path, inside: NetlinkSocket, endpoint: Endpoint) 
     return index
 
 
-def _set_default_routes(inside: NetlinkSocket, routes: Sequence[DefaultRoute], known: Mapping[str, int] = {}) -> None:
-    """Set the default routes. `known` holds interface indexes that need no lookup."""
+def _set_default_routes(inside: NetlinkSocket, routes: Sequence[DefaultRoute], indices: Mapping[str, int] = {}) -> None:
+    """Set the default routes. `indices` holds interface indexes that need no lookup."""
     for route in routes:
         inside.send(
             rtnl.replace_default_route(
-                route.gateway, known.get(route.interface) or _interface_index(inside, route.interface)
+                route.gateway, indices.get(route.interface) or _interface_index(inside, route.interface)
             )
         )
 
 
 def _interface_index(inside: NetlinkSocket, interface: str) -> int:
-    found = rtnl.get_link(inside, interface)
-    assert found, f"{interface} is missing in a sandbox"
-    return found.index
+    link = rtnl.get_link(inside, interface)
+    assert link, f"{interface} is missing in a sandbox"
+    return link.index

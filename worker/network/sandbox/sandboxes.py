@@ -126,13 +126,13 @@ class Sandboxes:
         self._by_container.pop(container_id, None)
         self._release(record)
 
-    async def _announce_derived_macs(self, gone: Iterable[Endpoint]) -> None:
+    async def _announce_derived_macs(self, removed: Iterable[Endpoint]) -> None:
         """Reset neighbor caches for removed endpoints that had a custom MAC address."""
-        for endpoint in gone:
+        for endpoint in removed:
             network = self._catalog.get(endpoint.network_id)
-            if network is not None and network.index and endpoint.host_interface and (usual := endpoint.derived_mac):
+            if network is not None and network.index and endpoint.host_interface and (mac := endpoint.derived_mac):
                 addresses = [parse_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text]
-                await self._threads.run(partial(announce_mac, network.options.interface, addresses, usual))
+                await self._threads.run(partial(announce_mac, network.options.interface, addresses, mac))
 
     async def connect(self, container_id: str, attachment: Attachment) -> EndpointSettings:
         async with self._locks[container_id]:
@@ -147,9 +147,9 @@ class Sandboxes:
         try:
             self._records.save_sandbox(after)
             self._anti_spoofing.add(self.anti_spoofing_endpoints(after))
-            wire = await self._prepare_interface(network, endpoint)
+            interface = await self._prepare_interface(network, endpoint)
             path = self._records.namespace_path(container_id)
-            await self._threads.run(partial(plumbing.attach, path, wire, self._default_routes(after)))
+            await self._threads.run(partial(plumbing.attach, path, interface, self._default_routes(after)))
         except BaseException:
             await self._threads.run(partial(plumbing.remove, self._records.namespace_path(container_id), endpoint))
             self._anti_spoofing.remove([endpoint])
@@ -221,10 +221,10 @@ class Sandboxes:
     async def repair(self, container_id: str) -> None:
         """Restore the sandbox's interfaces and routes to the desired state."""
         async with self._locks[container_id]:
-            if (wires := self.desired_interfaces(container_id)) is not None:
+            if (specs := self.desired_interfaces(container_id)) is not None:
                 path = self._records.namespace_path(container_id)
                 await self._threads.run(
-                    partial(plumbing.repair_interfaces, path, wires, self.desired_routes(container_id))
+                    partial(plumbing.repair_interfaces, path, specs, self.desired_routes(container_id))
                 )
 
     def desired_routes(self, container_id: str) -> list[DefaultRoute]:
@@ -244,9 +244,9 @@ class Sandboxes:
         if record.mode != "bridge":
             return []
         networks = [(endpoint, self._network(endpoint)) for endpoint in record.endpoints]
-        free = record.spec.privileged
+        privileged = record.spec.privileged
         local = [(e, network) for e, network in networks if network.mode == "bridge"]
-        return [e for e, network in local if network.cluster or not (free or network.options.spoofing)]
+        return [e for e, network in local if network.cluster or not (privileged or network.options.spoofing)]
 
     async def recover(self, running: set[str]) -> None:
         """Close sandboxes that are incomplete or whose container is not running, delete leftovers, and resume serving the rest."""
@@ -280,10 +280,10 @@ class Sandboxes:
         """Return the interface counters, read from the host ends of the veth pairs."""
         record = self.get_record(container_id)
         with NetlinkSocket() as sock:
-            found = {
+            stats = {
                 e.interface: rtnl.peer_counters(sock, e.host_interface) for e in record.endpoints if e.host_interface
             }
-        return {interface: counters for interface, counters in found.items() if counters}
+        return {interface: counters for interface, counters in stats.items() if counters}
 
     def _allocate(self, spec: SandboxSpec) -> SandboxRecord:
         """Allocate addresses, interface names and host ports, and return the record. This creates no interfaces."""
@@ -312,7 +312,7 @@ class Sandboxes:
     async def _set_up(self, record: SandboxRecord) -> None:
         self._etc.write(record.spec, record.endpoints, self._networks(record), record.mode)
         if record.mode != "host":
-            wires = (
+            specs = (
                 [await self._prepare_interface(self._network(e), e) for e in record.endpoints]
                 if record.mode == "bridge"
                 else []
@@ -320,7 +320,7 @@ class Sandboxes:
             path = self._records.namespace_path(record.id)
             self._anti_spoofing.add(self.anti_spoofing_endpoints(record))
             dns, users = self._dns.needs_resolver(record), record.spec.users
-            build = partial(plumbing.open_sandbox, path, wires, self._default_routes(record), dns=dns, users=users)
+            build = partial(plumbing.open_sandbox, path, specs, self._default_routes(record), dns=dns, users=users)
             # nft and subprocesses block
             sockets = await self._threads.run(build, undo=_close_dns_sockets, in_line=not (dns or users))
             await self._dns.open(record, sockets)
@@ -390,12 +390,12 @@ class Sandboxes:
         Prefer the highest priority, then the ingress network (replies to its clients use the address on it), then a dual-stack
         endpoint, and finally the first network name, as Docker does.
         """
-        able = [e for e in record.endpoints if (e.gateway4 if version == 4 else e.gateway6)]
-        return min(able, key=self._gateway_rank, default=None)
+        candidates = [e for e in record.endpoints if (e.gateway4 if version == 4 else e.gateway6)]
+        return min(candidates, key=self._gateway_rank, default=None)
 
     def _gateway_rank(self, endpoint: Endpoint) -> tuple[int, bool, bool, str]:
-        both, network = bool(endpoint.gateway4 and endpoint.gateway6), self._network(endpoint)
-        return (-endpoint.settings.gw_priority, not network.model.spec.ingress, not both, network.name)
+        dual_stack, network = bool(endpoint.gateway4 and endpoint.gateway6), self._network(endpoint)
+        return (-endpoint.settings.gw_priority, not network.model.spec.ingress, not dual_stack, network.name)
 
     def _host_binding(self, record: SandboxRecord) -> str:
         endpoint = self._gateway_endpoint(record, 4)
@@ -410,14 +410,14 @@ class Sandboxes:
         return [network for e in record.endpoints if (network := self._catalog.get(e.network_id))]
 
     def _describe(self, record: SandboxRecord) -> Sandbox:
-        folder = self._records.etc_dir(record.id)
+        directory = self._records.etc_dir(record.id)
         path = links.host_namespace() if record.mode == "host" else self._records.namespace_path(record.id)
         return Sandbox(
             container_id=record.id,
             path=path,
-            resolv_conf=folder / "resolv.conf",
-            hosts=folder / "hosts",
-            hostname=folder / "hostname",
+            resolv_conf=directory / "resolv.conf",
+            hosts=directory / "hosts",
+            hostname=directory / "hostname",
             endpoints={self._network(e).name: self._network(e).endpoint_settings(e) for e in record.endpoints},
             ports=build_port_bindings(record.ports, self._forward_targets(record)),
         )

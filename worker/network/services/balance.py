@@ -79,7 +79,7 @@ class IngressMesh(msgspec.Struct, frozen=True, kw_only=True):
 
     def can_reach(self, address: str) -> bool:
         """Return whether the task is reachable. A remote task requires this host to have an ingress address of the same IP version."""
-        return address in self.here or any(_ip_version(own) == _ip_version(address) for own in self.own)
+        return address in self.here or any(_ip_version(host_ip) == _ip_version(address) for host_ip in self.own)
 
 
 def snat_update_script(table: str, before: IngressMesh, after: IngressMesh) -> str:
@@ -96,10 +96,10 @@ def snat_update_script(table: str, before: IngressMesh, after: IngressMesh) -> s
                 lines.append(f"{verb} element inet {table} open{version} {{ {', '.join(sorted(addresses))} }}")
     if (before.interface, before.own) != (after.interface, after.own):
         lines.append(f"flush chain inet {table} postrouting")
-        for own in after.own:
-            family = "ip" if _ip_version(own) == 4 else "ip6"
-            away = f'oifname "{after.interface}" ct status dnat {family} daddr != @open{_ip_version(own)}'
-            lines.append(f"add rule inet {table} postrouting {away} snat {family} to {own}")
+        for host_ip in after.own:
+            family = "ip" if _ip_version(host_ip) == 4 else "ip6"
+            match = f'oifname "{after.interface}" ct status dnat {family} daddr != @open{_ip_version(host_ip)}'
+            lines.append(f"add rule inet {table} postrouting {match} snat {family} to {host_ip}")
     return "".join(line + "\n" for line in lines)
 
 
@@ -154,14 +154,14 @@ def recreate_script(name: str, script: str) -> str:
 def update_script(table: str, before: Mapping[Frontend, Backends], after: Mapping[Frontend, Backends]) -> str:
     """Return the commands that change `before` into `after`, or "" if they are equal. A frontend without backends rejects connections."""
     lines: list[str] = []
-    for front in sorted(before.keys() | after.keys()):
-        old, new = before.get(front), after.get(front)
+    for frontend in sorted(before.keys() | after.keys()):
+        old, new = before.get(frontend), after.get(frontend)
         if old != new:
-            lines += _reject_set_commands(table, front, old, new)
+            lines += _reject_set_commands(table, frontend, old, new)
             lines += (
-                _write_chain_commands(table, front, new, fresh=not old)
+                _write_chain_commands(table, frontend, new, fresh=not old)
                 if new
-                else _delete_chain_commands(table, front)
+                else _delete_chain_commands(table, frontend)
                 if old
                 else []
             )
@@ -170,30 +170,30 @@ def update_script(table: str, before: Mapping[Frontend, Backends], after: Mappin
 
 def removed_addresses(before: Mapping[Frontend, Backends], after: Mapping[Frontend, Backends]) -> set[str]:
     """Return the backend addresses that were removed from any frontend."""
-    found = set()
-    for front, old in before.items():
-        found |= backend_ips(set(old) - set(after.get(front, ())))
-    return found
+    removed = set()
+    for frontend, old in before.items():
+        removed |= backend_ips(set(old) - set(after.get(frontend, ())))
+    return removed
 
 
 def backend_ips(backends: Iterable[str]) -> set[str]:
     return {backend.split()[0] for backend in backends}
 
 
-def _write_chain_commands(table: str, front: Frontend, backends: Backends, *, fresh: bool) -> Iterator[str]:
-    yield f"add chain inet {table} {front.chain}"
-    yield f"flush chain inet {table} {front.chain}"
+def _write_chain_commands(table: str, frontend: Frontend, backends: Backends, *, fresh: bool) -> Iterator[str]:
+    yield f"add chain inet {table} {frontend.chain}"
+    yield f"flush chain inet {table} {frontend.chain}"
     for version, family in ((4, "ip"), (6, "ip6")):
-        own = [b for b in backends if ip_address(b.split()[0]).version == version]
-        if own:
-            yield f"add rule inet {table} {front.chain} {_protocol_match(front, version)}dnat {family} to {_dnat_target(own)}"
+        targets = [b for b in backends if ip_address(b.split()[0]).version == version]
+        if targets:
+            yield f"add rule inet {table} {frontend.chain} {_protocol_match(frontend, version)}dnat {family} to {_dnat_target(targets)}"
     if fresh:
-        yield f"add element inet {table} {front.map} {{ {front.key} : jump {front.chain} }}"
+        yield f"add element inet {table} {frontend.map} {{ {frontend.key} : jump {frontend.chain} }}"
 
 
-def _protocol_match(front: Frontend, version: int) -> str:
+def _protocol_match(frontend: Frontend, version: int) -> str:
     """Return the match for a published port's rule. Its chain sees both IP versions, and DNAT to a port requires a protocol."""
-    return "" if not front.protocol else f"meta nfproto ipv{version} meta l4proto {front.protocol} "
+    return "" if not frontend.protocol else f"meta nfproto ipv{version} meta l4proto {frontend.protocol} "
 
 
 def _dnat_target(backends: Sequence[str]) -> str:
@@ -208,16 +208,16 @@ def _format_ipv6_target(backend: str) -> str:
     return f"[{address}]:{port}" if port else address
 
 
-def _delete_chain_commands(table: str, front: Frontend) -> Iterator[str]:
-    yield f"delete element inet {table} {front.map} {{ {front.key} }}"
-    yield f"flush chain inet {table} {front.chain}"
-    yield f"delete chain inet {table} {front.chain}"
+def _delete_chain_commands(table: str, frontend: Frontend) -> Iterator[str]:
+    yield f"delete element inet {table} {frontend.map} {{ {frontend.key} }}"
+    yield f"flush chain inet {table} {frontend.chain}"
+    yield f"delete chain inet {table} {frontend.chain}"
 
 
-def _reject_set_commands(table: str, front: Frontend, old: Backends | None, new: Backends | None) -> Iterator[str]:
+def _reject_set_commands(table: str, frontend: Frontend, old: Backends | None, new: Backends | None) -> Iterator[str]:
     """Yield the commands that make a frontend without backends reject connections instead of letting them time out."""
-    kind = "closed" if front.protocol else front.map.replace("vips", "dead")
+    set_name = "closed" if frontend.protocol else frontend.map.replace("vips", "dead")
     if new == ():
-        yield f"add element inet {table} {kind} {{ {front.key} }}"
+        yield f"add element inet {table} {set_name} {{ {frontend.key} }}"
     elif old == ():
-        yield f"delete element inet {table} {kind} {{ {front.key} }}"
+        yield f"delete element inet {table} {set_name} {{ {frontend.key} }}"

@@ -32,12 +32,12 @@ class HealthPorts:
         self._servers: dict[int, list[asyncio.Server]] = {}
         self._connection_count = 0
 
-    async def set_ports(self, wanted: Mapping[int, HealthPortStatus]) -> None:
+    async def set_ports(self, desired: Mapping[int, HealthPortStatus]) -> None:
         """Listen on exactly these ports. A port that another process occupies is retried on every call."""
-        self._health = {**wanted}
-        for port in [port for port in self._servers if port not in wanted]:
+        self._health = {**desired}
+        for port in [port for port in self._servers if port not in desired]:
             self._close(port)
-        for port in wanted:
+        for port in desired:
             if port not in self._servers:
                 await self._listen(port)
 
@@ -67,8 +67,8 @@ class HealthPorts:
         try:
             if self._connection_count <= MAX_CONNECTIONS_PER_PORT * len(self._servers):
                 async with asyncio.timeout(REQUEST_TIMEOUT):
-                    question = await reader.readuntil(b"\r\n\r\n")
-                    writer.write(build_response(question, self._health.get(port)))
+                    head = await reader.readuntil(b"\r\n\r\n")
+                    writer.write(build_response(head, self._health.get(port)))
                     await writer.drain()
         except (TimeoutError, OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             pass
@@ -88,9 +88,9 @@ class HealthPorts:
             self._close(port)
 
 
-def build_response(question: bytes, health: HealthPortStatus | None) -> bytes:
+def build_response(request_head: bytes, health: HealthPortStatus | None) -> bytes:
     """Build the HTTP response to a complete request head."""
-    method = question.split(b" ", 1)[0]
+    method = request_head.split(b" ", 1)[0]
     if method not in (b"GET", b"HEAD"):
         return b"HTTP/1.1 405 Method Not Allowed\r\nAllow: GET, HEAD\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     service = {"id": health.service_id, "name": health.service_name} if health else {}

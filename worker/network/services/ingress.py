@@ -35,33 +35,35 @@ class IngressPorts:
         self._applied: dict[Frontend, Backends] | None = None
         self._mesh = IngressMesh()
 
-    async def set_ports(self, wanted: dict[Frontend, Backends], mesh: IngressMesh) -> None:
+    async def set_ports(self, desired: dict[Frontend, Backends], mesh: IngressMesh) -> None:
         """Apply the full set of ports. Rules from a previous daemon stay in place until the first call.
 
         A port without backends rejects connections, unless a local container also publishes it.
         """
-        self._reserve_ports(wanted)
-        ours = {front: backends for front, backends in wanted.items() if front not in self._conflicting}
-        wanted = {front: backends for front, backends in ours.items() if backends or front in self._reserved}
+        self._reserve_ports(desired)
+        available = {front: backends for front, backends in desired.items() if front not in self._conflicting}
+        desired = {front: backends for front, backends in available.items() if backends or front in self._reserved}
         before = self._applied or {}
         script = balance.snat_update_script(self._table, self._mesh, mesh) + balance.update_script(
-            self._table, before, wanted
+            self._table, before, desired
         )
         if self._applied is None:
             script = balance.port_table_script(self._table) + script
         if script:
             self._nft.apply(script)
-        self._applied, self._mesh = wanted, mesh
-        fresh = {front: backends for front, backends in wanted.items() if not before.get(front)}
-        await self._flush_flows(balance.removed_addresses(before, wanted), fresh)
+        self._applied, self._mesh = desired, mesh
+        fresh = {front: backends for front, backends in desired.items() if not before.get(front)}
+        await self._flush_flows(balance.removed_addresses(before, desired), fresh)
 
-    async def _flush_flows(self, gone: Collection[str], led: Mapping[Frontend, Backends]) -> None:
+    async def _flush_flows(self, removed: Collection[str], routed: Mapping[Frontend, Backends]) -> None:
         """Delete outdated conntrack flows, so that a continuous UDP sender reaches the port's current backends."""
         ports = {
-            ("", front.port): balance.backend_ips(led[front]) for front in led if front.protocol == "udp" and led[front]
+            ("", front.port): balance.backend_ips(routed[front])
+            for front in routed
+            if front.protocol == "udp" and routed[front]
         }
-        if gone or ports:
-            await self._threads.run(partial(conntrack.delete_flows, gone, ports))
+        if removed or ports:
+            await self._threads.run(partial(conntrack.delete_flows, removed, ports))
 
     @property
     def conflicting_ports(self) -> list[str]:
@@ -79,26 +81,26 @@ class IngressPorts:
 
     async def repair(self) -> None:
         """Recreate the table from scratch."""
-        if (wanted := self.desired_table()) is not None:
-            self._nft.apply(balance.recreate_script(self._table, wanted.script))
+        if (table := self.desired_table()) is not None:
+            self._nft.apply(balance.recreate_script(self._table, table.script))
             await self._flush_flows((), self._applied or {})
 
-    def _reserve_ports(self, wanted: Iterable[Frontend]) -> None:
-        for front in self._reserved.difference(wanted):
+    def _reserve_ports(self, desired: Iterable[Frontend]) -> None:
+        for front in self._reserved.difference(desired):
             self._ports.release(front.protocol, WILDCARD_ADDRESSES.values(), front.port)
-        self._reserved.intersection_update(wanted)
-        for front in set(wanted) - self._reserved:
+        self._reserved.intersection_update(desired)
+        for front in set(desired) - self._reserved:
             if self._ports.try_reserve(front.protocol, WILDCARD_ADDRESSES.values(), front.port):
                 self._reserved.add(front)
-        left = set(wanted) - self._reserved
-        taken = {front for front in left if self._ports.is_used_externally(front.protocol, front.port)}
+        unreserved = set(desired) - self._reserved
+        taken = {front for front in unreserved if self._ports.is_used_externally(front.protocol, front.port)}
         for front in taken - self._conflicting:
             log.warning(
                 "another program uses a published port of a service on this node: the port does not lead to the service here",
                 port=front.key,
             )
         self._conflicting = taken
-        shared = left - taken
+        shared = unreserved - taken
         for front in shared - self._shared:
             log.warning("a container has published a port of a service: the port leads to the service", port=front.key)
         self._shared = shared

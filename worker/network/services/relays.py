@@ -27,7 +27,7 @@ log = structlog.get_logger()
 
 
 class RelaySupervisor:
-    """Runs and configures the relay. `folder` holds its socket and log."""
+    """Runs and configures the relay. `directory` holds its socket and log."""
 
     def __init__(self, folder: Path) -> None:
         self._socket_path = folder / "relay.sock"
@@ -40,9 +40,9 @@ class RelaySupervisor:
         self._lock = asyncio.Lock()
         self._needed = asyncio.Event()
 
-    async def set_ports(self, wanted: Mapping[int, RelayedPort], own: Sequence[str]) -> None:
-        """Apply the full set of relayed ports. `own` holds this host's addresses on the ingress network."""
-        ports = {number: RelayPort(port.version, port.backends, [*own]) for number, port in wanted.items()}
+    async def set_ports(self, desired: Mapping[int, RelayedPort], sources: Sequence[str]) -> None:
+        """Apply the full set of relayed ports. `sources` holds this host's addresses on the ingress network."""
+        ports = {number: RelayPort(port.version, port.backends, [*sources]) for number, port in desired.items()}
         config = RelayConfig(ports)
         async with self._lock:
             if self._config_sent and config == self._config:
@@ -90,11 +90,11 @@ class RelaySupervisor:
         async with asyncio.timeout(RESPONSE_TIMEOUT):
             writer.write(msgspec.json.encode(self._config) + b"\n")
             await writer.drain()
-            answer = msgspec.json.decode(await reader.readline(), type=RelayResponse)
-        for port, reason in answer.failed.items():
+            response = msgspec.json.decode(await reader.readline(), type=RelayResponse)
+        for port, reason in response.failed.items():
             if self._port_errors.get(port) != reason:
                 log.warning("a published port cannot be relayed", port=port, error=reason)
-        self._port_errors = answer.failed
+        self._port_errors = response.failed
         if not self._config.ports:
             self.close()  # the relay exits on its own
 

@@ -62,7 +62,7 @@ def _expected_rules(interface: str) -> _Rules:
 
 
 def _read_rules() -> _Rules:
-    return tuple(found for family in _FAMILIES.values() for found in nf.read_ruleset(family, TABLE))
+    return tuple(rules for family in _FAMILIES.values() for rules in nf.read_ruleset(family, TABLE))
 
 
 def install(path: Path, interface: str) -> None:
@@ -114,13 +114,13 @@ table netdev {TABLE} {{
 
 def _raw_rules(interface: str) -> tuple[Message, ...]:
     """Build the rules that copy MAC address bytes. They bypass nft so that a mark is read and written in the same byte order."""
-    arrives = nf.load_meta(nf.INPUT_NAME), nf.match_equal(nf.pack_interface_name(interface))
-    first = nf.load_ct(nf.CT_DIRECTION), nf.match_equal(nf.ORIGINAL)
+    inbound = nf.load_meta(nf.INPUT_NAME), nf.match_equal(nf.pack_interface_name(interface))
+    original = nf.load_ct(nf.CT_DIRECTION), nf.match_equal(nf.ORIGINAL)
     zone = nf.load_link_layer(*_SOURCE_ZONE_BYTES), nf.store_ct(nf.CT_ZONE, original=True)
     remember = nf.load_link_layer(*_SOURCE_SUFFIX), nf.store_ct(nf.CT_MARK)
     leave = nf.load_meta(nf.MARK), nf.match_not_equal(bytes(4)), nf.store_link_layer(*_DESTINATION_SUFFIX)
     return (
-        nf.append_rule(nf.INET, TABLE, "zone", *arrives, *zone),
-        nf.append_rule(nf.INET, TABLE, "remember", *arrives, *first, *remember),
+        nf.append_rule(nf.INET, TABLE, "zone", *inbound, *zone),
+        nf.append_rule(nf.INET, TABLE, "remember", *inbound, *original, *remember),
         nf.append_rule(nf.NETDEV, TABLE, "leave", *leave),
     )

@@ -37,28 +37,28 @@ class PublishedPorts(msgspec.Struct, frozen=True):
 
 def plan_published_ports(endpoints: Iterable[ServiceEndpoint], mesh: IngressMesh) -> PublishedPorts:
     """Return the ingress-mode ports and their backends. A port without ready tasks has no backends and rejects connections."""
-    found = PublishedPorts()
+    plan = PublishedPorts()
     for endpoint in endpoints:
         for port in endpoint.ports:
             if port.publish_mode == "ingress" and port.published_port:
-                _add_port(found, endpoint, port, mesh)
-    return found
+                _add_port(plan, endpoint, port, mesh)
+    return plan
 
 
-def _add_port(found: PublishedPorts, endpoint: ServiceEndpoint, port: PortConfig, mesh: IngressMesh) -> None:
+def _add_port(plan: PublishedPorts, endpoint: ServiceEndpoint, port: PortConfig, mesh: IngressMesh) -> None:
     ready = [backend for backend in endpoint.backends if backend.ready]
-    reached = sorted(address for backend in ready for address in backend_addresses(backend) if mesh.can_reach(address))
+    targets = sorted(address for backend in ready for address in backend_addresses(backend) if mesh.can_reach(address))
     if port.policy == "local":
-        reached = [address for address in reached if address in mesh.here]
+        targets = [address for address in targets if address in mesh.here]
         local = sum(backend.address in mesh.here for backend in ready)
         if port.health_port:
-            found.health[port.health_port] = HealthPortStatus(endpoint.service_id, endpoint.service_name, local)
+            plan.health[port.health_port] = HealthPortStatus(endpoint.service_id, endpoint.service_name, local)
     if port.proxy_protocol:
-        backends = [(address, port.target_port) for address in reached]
-        found.relays[port.published_port] = RelayedPort(port.proxy_protocol, backends)
+        backends = [(address, port.target_port) for address in targets]
+        plan.relays[port.published_port] = RelayedPort(port.proxy_protocol, backends)
     else:
-        front = balance.port_frontend(port.protocol, port.published_port)
-        found.fronts[front] = tuple(f"{address} . {port.target_port}" for address in reached)
+        frontend = balance.port_frontend(port.protocol, port.published_port)
+        plan.fronts[frontend] = tuple(f"{address} . {port.target_port}" for address in targets)
 
 
 def backend_addresses(backend: Backend) -> Iterator[str]:

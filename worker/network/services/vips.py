@@ -69,9 +69,9 @@ class VipBalancer:
     def remove_sandbox(self, container_id: str) -> None:
         self._clients.pop(container_id, None)
 
-    async def set_frontends(self, wanted: Mapping[str, BackendsByFrontend]) -> None:
+    async def set_frontends(self, desired: Mapping[str, BackendsByFrontend]) -> None:
         """Apply the full set of frontends, by network. Return once every namespace that uses a changed frontend is updated."""
-        self._desired = wanted
+        self._desired = desired
         self._stale.set()
         await self._sync_all([c for c in list(self._clients.values()) if self._is_urgent(c)])
 
@@ -86,12 +86,12 @@ class VipBalancer:
         """Return (container ID, namespace path) for every sandbox."""
         return [(id, client.path) for id, client in self._clients.items()]
 
-    def desired_table(self, container_id: str, place: str) -> NftTable | None:
+    def desired_table(self, container_id: str, location: str) -> NftTable | None:
         """Return the sandbox's desired table, or None if it has no VIPs or an update is pending."""
         client = self._clients.get(container_id)
         if client is None or not client.shown or client.lock.locked() or self._is_stale(client):
             return None
-        return NftTable(TABLE, _full_script(client.shown), place)
+        return NftTable(TABLE, _full_script(client.shown), location)
 
     async def repair(self, container_id: str) -> None:
         """Recreate the sandbox's table from scratch."""
@@ -106,13 +106,13 @@ class VipBalancer:
             self._stale.clear()
             for client in list(self._clients.values()):
                 if self._is_stale(client):
-                    began = time.monotonic()
+                    started = time.monotonic()
                     await self._sync_all([client])
-                    await asyncio.sleep((time.monotonic() - began) * _SLEEP_TO_WORK_RATIO)
+                    await asyncio.sleep((time.monotonic() - started) * _SLEEP_TO_WORK_RATIO)
 
-    def _desired_backends(self, client: _SandboxVips, front: Frontend) -> Backends | None:
-        found = ((self._desired or {}).get(network, {}).get(front) for network in client.networks)
-        return next((backends for backends in found if backends is not None), None)
+    def _desired_backends(self, client: _SandboxVips, frontend: Frontend) -> Backends | None:
+        candidates = ((self._desired or {}).get(network, {}).get(frontend) for network in client.networks)
+        return next((backends for backends in candidates if backends is not None), None)
 
     def _desired_frontends(self, client: _SandboxVips) -> BackendsByFrontend:
         merged: dict[Frontend, Backends] = {}
@@ -124,8 +124,8 @@ class VipBalancer:
         return self._desired is not None and client.shown != self._desired_frontends(client)
 
     def _is_urgent(self, client: _SandboxVips) -> bool:
-        shown = client.shown or {}
-        return any(shown.get(front) != self._desired_backends(client, front) for front in client.used)
+        applied = client.shown or {}
+        return any(applied.get(front) != self._desired_backends(client, front) for front in client.used)
 
     async def _sync_all(self, clients: Sequence[_SandboxVips]) -> None:
         """Update the namespaces concurrently, since each update mostly waits for the kernel."""
@@ -134,20 +134,20 @@ class VipBalancer:
     async def _sync_sandbox(self, client: _SandboxVips) -> None:
         async with client.lock:
             if self._is_stale(client):
-                wanted = self._desired_frontends(client)
-                await self._apply(client, wanted)
-                client.shown, client.has_table = wanted, True
+                desired = self._desired_frontends(client)
+                await self._apply(client, desired)
+                client.shown, client.has_table = desired, True
 
-    async def _apply(self, client: _SandboxVips, wanted: BackendsByFrontend) -> None:
+    async def _apply(self, client: _SandboxVips, desired: BackendsByFrontend) -> None:
         """Apply the difference. If that fails, for example because a privileged container changed its rules, rebuild the table."""
         before = client.shown or {}
-        rebuild = balance.recreate_script(TABLE, _full_script(wanted))
-        fresh = _full_script(wanted) if client.shown is not None else rebuild
-        change = balance.update_script(TABLE, before, wanted) if client.has_table else fresh
-        gone = balance.removed_addresses(before, wanted)
+        rebuild = balance.recreate_script(TABLE, _full_script(desired))
+        fresh = _full_script(desired) if client.shown is not None else rebuild
+        change = balance.update_script(TABLE, before, desired) if client.has_table else fresh
+        removed = balance.removed_addresses(before, desired)
         try:
             await self._threads.run(
-                partial(namespaces.run_in, client.path, partial(_apply_or_rebuild, change, rebuild, gone))
+                partial(namespaces.run_in, client.path, partial(_apply_or_rebuild, change, rebuild, removed))
             )
         except FileNotFoundError:
             pass  # the sandbox was closed in the meantime
@@ -155,13 +155,13 @@ class VipBalancer:
             log.warning("service addresses could not be set", sandbox=client.path.name, error=str(error))
 
 
-def _full_script(fronts: BackendsByFrontend) -> str:
-    return balance.vip_table_script(TABLE) + balance.update_script(TABLE, {}, fronts)
+def _full_script(frontends: BackendsByFrontend) -> str:
+    return balance.vip_table_script(TABLE) + balance.update_script(TABLE, {}, frontends)
 
 
-def _apply_or_rebuild(change: str, rebuild: str, gone: set[str]) -> None:
+def _apply_or_rebuild(change: str, rebuild: str, removed: set[str]) -> None:
     try:
         nft.apply_script(change)
     except NftError:
         nft.apply_script(rebuild)
-    conntrack.delete_flows(gone)
+    conntrack.delete_flows(removed)

@@ -63,22 +63,22 @@ def diff_configs(before: WireGuardConfig, after: WireGuardConfig) -> WireGuardCh
     )
 
 
-def build_wireguard_peers(peers: Iterable[Peer], here: str) -> dict[str, WireGuardPeer]:
+def build_wireguard_peers(peers: Iterable[Peer], local_id: str) -> dict[str, WireGuardPeer]:
     """Return the WireGuard peers for the other nodes on encrypted networks: one for each current key and one for each next key."""
-    nodes = {peer.node_id: peer for peer in peers if peer.wireguard and peer.node_id != here}
+    nodes = {peer.node_id: peer for peer in peers if peer.wireguard and peer.node_id != local_id}
     return {key: remote for peer in nodes.values() for key, remote in _peers_for_node(peer)}
 
 
-def rotation_rank(peers: Iterable[Peer], here: str) -> int:
+def rotation_rank(peers: Iterable[Peer], local_id: str) -> int:
     """Return this node's position, by node ID, among the nodes on encrypted networks."""
-    return len({peer.node_id for peer in peers if peer.wireguard and peer.node_id < here})
+    return len({peer.node_id for peer in peers if peer.wireguard and peer.node_id < local_id})
 
 
 def _peers_for_node(peer: Peer) -> Iterator[tuple[str, WireGuardPeer]]:
-    found = peer.wireguard or WireGuard(key="")
-    for key, alive in ((found.key, _KEEPALIVE_INTERVAL), (found.next_key, 0)):
+    info = peer.wireguard or WireGuard(key="")
+    for key, keepalive in ((info.key, _KEEPALIVE_INTERVAL), (info.next_key, 0)):
         if key:
-            yield key, WireGuardPeer(str(ip_address(peer.host)), found.port, str(keys.tunnel_address(key)), alive)
+            yield key, WireGuardPeer(str(ip_address(peer.host)), info.port, str(keys.tunnel_address(key)), keepalive)
 
 
 def with_tunnel_addresses(peers: Iterable[Peer]) -> list[Peer]:

@@ -50,25 +50,25 @@ class ObservedDevice(msgspec.Struct, frozen=True):
     addresses: tuple[Address, ...]
 
 
-def sync_device(wanted: DeviceSpec, shown: AppliedDevice | None) -> AppliedDevice:
-    """Create the device or update it to match `wanted`.
+def sync_device(spec: DeviceSpec, applied: AppliedDevice | None) -> AppliedDevice:
+    """Create the device or update it to match `spec`.
 
-    `shown` is the last applied state, and its process must still be running. If it is None, the state is read from the device.
+    `applied` is the last applied state, and its process must still be running. If it is None, the state is read from the device.
     Raises Unsupported, Unavailable or Conflict (port in use).
     """
     with NetlinkSocket() as sock:
-        link = rtnl.get_link(sock, wanted.name) or _create_link(sock, wanted.name)
-        if shown and (shown.index, shown.wanted) == (link.index, wanted):
-            return shown
-        fresh = link.kind == _TUN and userspace.ensure_running(wanted.name, wanted.log)
-        known = shown.wanted.config if shown and shown.index == link.index and not fresh else _read_config(link)
-        needed = diff_configs(known, wanted.config)
-        if needed.port:
-            _check_port(needed.port)
-        if needed:
-            _apply_changes(link, needed)
-        _configure_link(sock, link.index, wanted)
-        return AppliedDevice(link.index, uapi.server_pid(wanted.name) if link.kind == _TUN else 0, wanted)
+        link = rtnl.get_link(sock, spec.name) or _create_link(sock, spec.name)
+        if applied and (applied.index, applied.wanted) == (link.index, spec):
+            return applied
+        fresh = link.kind == _TUN and userspace.ensure_running(spec.name, spec.log)
+        current = applied.wanted.config if applied and applied.index == link.index and not fresh else _read_config(link)
+        changes = diff_configs(current, spec.config)
+        if changes.port:
+            _check_port(changes.port)
+        if changes:
+            _apply_changes(link, changes)
+        _configure_link(sock, link.index, spec)
+        return AppliedDevice(link.index, uapi.server_pid(spec.name) if link.kind == _TUN else 0, spec)
 
 
 def remove(name: str) -> None:
@@ -81,11 +81,11 @@ def remove(name: str) -> None:
         links.remove_link(name)
 
 
-def poll_index(wanted: DeviceSpec) -> int:
+def poll_index(spec: DeviceSpec) -> int:
     """Trim the log and return the device's current index, or 0 if it is missing. Call this periodically."""
-    userspace.trim_log(wanted.log)
+    userspace.trim_log(spec.log)
     with NetlinkSocket() as sock:
-        link = rtnl.get_link(sock, wanted.name)
+        link = rtnl.get_link(sock, spec.name)
     return link.index if link else 0
 
 
@@ -95,7 +95,7 @@ def read_device(name: str) -> ObservedDevice | None:
         link = rtnl.get_link(sock, name)
         if link is None or (link.kind == _TUN and not uapi.server_pid(name)):
             return None
-        addresses = tuple(address for number, address in rtnl.list_addresses(sock) if number == link.index)
+        addresses = tuple(address for index, address in rtnl.list_addresses(sock) if index == link.index)
         return ObservedDevice(link.up, link.mtu, _read_config(link), addresses)
 
 
@@ -115,9 +115,9 @@ def _create_link(sock: NetlinkSocket, name: str) -> Link:
         if error.errno != errno.EOPNOTSUPP:
             raise
         userspace.create_tun(name)
-    found = rtnl.get_link(sock, name)
-    assert found
-    return found
+    link = rtnl.get_link(sock, name)
+    assert link
+    return link
 
 
 def _read_config(link: Link) -> WireGuardConfig:
@@ -127,12 +127,12 @@ def _read_config(link: Link) -> WireGuardConfig:
         return genetlink.parse_device(sock.dump(genetlink.get_device_message(genetlink.get_family_id(sock), link.name)))
 
 
-def _apply_changes(link: Link, needed: WireGuardChanges) -> None:
+def _apply_changes(link: Link, changes: WireGuardChanges) -> None:
     if link.kind == _TUN:
-        uapi.apply_changes(link.name, needed)
+        uapi.apply_changes(link.name, changes)
         return
     with NetlinkSocket(genetlink.NETLINK_GENERIC) as sock:
-        sock.send_many(genetlink.set_device_messages(genetlink.get_family_id(sock), link.name, needed))
+        sock.send_many(genetlink.set_device_messages(genetlink.get_family_id(sock), link.name, changes))
 
 
 def _check_port(port: int) -> None:
@@ -148,16 +148,18 @@ def _check_port(port: int) -> None:
             ) from None
 
 
-def _configure_link(sock: NetlinkSocket, index: int, wanted: DeviceSpec) -> None:
+def _configure_link(sock: NetlinkSocket, index: int, spec: DeviceSpec) -> None:
     """Bring the link up and set its addresses and route. New addresses are added before the route changes, and old ones removed after."""
     with suppress(FileNotFoundError):
-        links.set_sysctl(f"net/ipv6/conf/{wanted.name}/disable_ipv6", "0")
-    addresses = [IPv6Interface(address) for address in wanted.addresses]
-    rtnl.disable_link_local(sock, wanted.name)
-    sock.send(rtnl.set_mtu(index, wanted.mtu), rtnl.set_up(index))
+        links.set_sysctl(f"net/ipv6/conf/{spec.name}/disable_ipv6", "0")
+    addresses = [IPv6Interface(address) for address in spec.addresses]
+    rtnl.disable_link_local(sock, spec.name)
+    sock.send(rtnl.set_mtu(index, spec.mtu), rtnl.set_up(index))
     sock.send(*(rtnl.new_address(index, address) for address in addresses))
-    sock.send(rtnl.replace_route(TUNNEL_PREFIX, index, wanted.addresses[0], metric=index))
-    former = [
-        found for number, found in rtnl.list_prefixed_addresses(sock) if number == index and found not in addresses
+    sock.send(rtnl.replace_route(TUNNEL_PREFIX, index, spec.addresses[0], metric=index))
+    stale = [
+        existing
+        for link_index, existing in rtnl.list_prefixed_addresses(sock)
+        if link_index == index and existing not in addresses
     ]
-    sock.send_many([rtnl.delete_address(index, address) for address in former], ignore=(errno.EADDRNOTAVAIL,))
+    sock.send_many([rtnl.delete_address(index, address) for address in stale], ignore=(errno.EADDRNOTAVAIL,))

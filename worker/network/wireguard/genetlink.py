@@ -39,10 +39,10 @@ _MAX_PEERS_PER_MESSAGE = 200
 
 def get_family_id(sock: NetlinkSocket) -> int:
     """Return WireGuard's generic netlink family ID. Raises FileNotFoundError if the kernel lacks WireGuard."""
-    found = parse_attributes(
+    attrs = parse_attributes(
         sock.get(Message(_CONTROL, _header(_GET_FAMILY) + string_attribute(_FAMILY_NAME, "wireguard")))[4:]
     )
-    return int.from_bytes(found[_FAMILY_ID], "little")
+    return int.from_bytes(attrs[_FAMILY_ID], "little")
 
 
 def get_device_message(family: int, interface: str) -> Message:
@@ -57,9 +57,9 @@ def set_device_messages(family: int, interface: str, changes: WireGuardChanges) 
     if changes.port:
         device += attribute(_LISTEN_PORT, struct.pack("=H", changes.port))
     peers = [*map(_encode_peer_removal, changes.remove), *(_encode_peer(*item) for item in changes.set.items())]
-    start = _header(_SET_DEVICE) + string_attribute(_IFNAME, interface)
-    parts = [start + device] if device else []
-    return [Message(family, body) for body in (*parts, *(start + nested(_PEERS, *some) for some in _batches(peers)))]
+    prefix = _header(_SET_DEVICE) + string_attribute(_IFNAME, interface)
+    parts = [prefix + device] if device else []
+    return [Message(family, body) for body in (*parts, *(prefix + nested(_PEERS, *batch) for batch in _batches(peers)))]
 
 
 def parse_device(payloads: Iterable[bytes]) -> WireGuardConfig:
@@ -67,10 +67,10 @@ def parse_device(payloads: Iterable[bytes]) -> WireGuardConfig:
     private, port = b"", 0
     remotes: dict[str, WireGuardPeer] = {}
     for payload in payloads:
-        found = parse_attributes(payload[4:])
-        private = found.get(_PRIVATE_KEY, private)
-        port = int.from_bytes(found[_LISTEN_PORT], "little") if _LISTEN_PORT in found else port
-        for _, peer in iter_attributes(found.get(_PEERS, b"")):
+        attrs = parse_attributes(payload[4:])
+        private = attrs.get(_PRIVATE_KEY, private)
+        port = int.from_bytes(attrs[_LISTEN_PORT], "little") if _LISTEN_PORT in attrs else port
+        for _, peer in iter_attributes(attrs.get(_PEERS, b"")):
             key, remote = _parse_peer(parse_attributes(peer))
             before = remotes.get(key, WireGuardPeer())
             allowed = remote.allowed or before.allowed
@@ -84,8 +84,8 @@ def _header(command: int) -> bytes:
 
 def _batches(peers: Iterable[bytes]) -> Iterator[list[bytes]]:
     rest = iter(peers)
-    while some := list(islice(rest, _MAX_PEERS_PER_MESSAGE)):
-        yield some
+    while batch := list(islice(rest, _MAX_PEERS_PER_MESSAGE)):
+        yield batch
 
 
 def _encode_peer_removal(key: str) -> bytes:
@@ -117,10 +117,10 @@ def _parse_peer(peer: dict[int, bytes]) -> tuple[str, WireGuardPeer]:
     host, port = _parse_sockaddr(peer.get(_ENDPOINT, b""))
     allowed = ""
     for _, entry in iter_attributes(peer.get(_ALLOWED, b"")):
-        found = parse_attributes(entry)
-        length = found[_IP_LENGTH][0]
-        shown = ip_address(found[_IP_ADDRESS])
-        allowed = str(shown) if length == shown.max_prefixlen else f"{shown}/{length}"
+        attrs = parse_attributes(entry)
+        length = attrs[_IP_LENGTH][0]
+        address = ip_address(attrs[_IP_ADDRESS])
+        allowed = str(address) if length == address.max_prefixlen else f"{address}/{length}"
     return key, WireGuardPeer(host, port, allowed, int.from_bytes(peer.get(_KEEPALIVE, b""), "little"))
 
 

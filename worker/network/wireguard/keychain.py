@@ -21,7 +21,7 @@ log = structlog.get_logger()
 
 
 class KeyringStore:
-    """Owns this node's keyring. `node_id` returns the current node ID, and `changed` is called after every change."""
+    """Owns this node's keyring. `node_id` returns the current node ID, and `on_change` is called after every change."""
 
     def __init__(self, file: Path, node_id: Callable[[], str], changed: Callable[[], None]) -> None:
         self._file = file
@@ -47,12 +47,12 @@ class KeyringStore:
         if ring := self._load():
             self._save(keys.mark_announced(ring, description, _now()))
 
-    def rotate(self, asked: int) -> None:
-        """Start a rotation if `asked`, the total number of rotations that users have requested, has changed."""
+    def rotate(self, count: int) -> None:
+        """Start a rotation if `count`, the total number of rotations that users have requested, has changed."""
         if ring := self._load():
-            self._save(keys.rotate(ring, asked, _random_key_bytes))
+            self._save(keys.rotate(ring, count, _random_key_bytes))
         else:
-            self._rotation_count = asked
+            self._rotation_count = count
 
     def advance(self, rank: int) -> None:
         """Perform the rotation steps that are due."""

@@ -58,15 +58,15 @@ def make_key_pair(random: bytes) -> KeyPair:
     from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
     private = bytes((random[0] & 0xF8, *random[1:31], random[31] & 0x7F | 0x40))
-    made = X25519PrivateKey.from_private_bytes(private).public_key()
-    return KeyPair(private, base64.b64encode(made.public_bytes_raw()).decode())
+    public = X25519PrivateKey.from_private_bytes(private).public_key()
+    return KeyPair(private, base64.b64encode(public.public_bytes_raw()).decode())
 
 
 @lru_cache(maxsize=10_000)
 def tunnel_address(public: str) -> IPv6Address:
     """Derive a node's in-tunnel address from its public key."""
-    rest = hashlib.blake2s(base64.b64decode(public), digest_size=10).digest()
-    return IPv6Address(TUNNEL_PREFIX.network_address.packed[:6] + rest)
+    suffix = hashlib.blake2s(base64.b64decode(public), digest_size=10).digest()
+    return IPv6Address(TUNNEL_PREFIX.network_address.packed[:6] + suffix)
 
 
 def public_info(ring: Keyring, port: int) -> WireGuard:
@@ -84,11 +84,11 @@ def add_next_key(ring: Keyring, private: bytes) -> Keyring:
     return ring if ring.next else replace(ring, next=make_key_pair(private), told_at=0.0)
 
 
-def rotate(ring: Keyring, asked: int, make: Callable[[], bytes]) -> Keyring:
-    """Add a next key if `asked`, the count of user-requested rotations, has changed. The first count seen is only recorded."""
-    if asked == ring.asked:
+def rotate(ring: Keyring, count: int, generate: Callable[[], bytes]) -> Keyring:
+    """Add a next key if `count`, the count of user-requested rotations, has changed. The first count seen is only recorded."""
+    if count == ring.asked:
         return ring
-    return replace(add_next_key(ring, make()) if ring.asked >= 0 else ring, asked=asked)
+    return replace(add_next_key(ring, generate()) if ring.asked >= 0 else ring, asked=count)
 
 
 def mark_announced(ring: Keyring, description: WireGuard | None, now: float) -> Keyring:
@@ -101,22 +101,22 @@ def mark_announced(ring: Keyring, description: WireGuard | None, now: float) -> 
     return replace(ring, told_at=now)
 
 
-def advance(ring: Keyring, now: float, rank: int, make: Callable[[], bytes]) -> Keyring:
+def advance(ring: Keyring, now: float, rank: int, generate: Callable[[], bytes]) -> Keyring:
     """Apply the transitions that are due at `now`. `rank` is the number of peer nodes that switch keys before this one."""
     if ring.next and ring.told_at and now >= ring.told_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank:
         ring = replace(ring, current=ring.next, since=now, next=None, told_at=0.0, previous=ring.current.public)
     if ring.previous and now >= ring.since + OLD_ADDRESS_LIFETIME:
         ring = replace(ring, previous="")
     if now >= ring.since + KEY_LIFETIME:
-        ring = add_next_key(ring, make())
+        ring = add_next_key(ring, generate())
     return ring
 
 
 def next_due_time(ring: Keyring, rank: int) -> float:
     """Return the time of the next transition."""
-    moments = [ring.since + KEY_LIFETIME] if not ring.next else []
+    deadlines = [ring.since + KEY_LIFETIME] if not ring.next else []
     if ring.next and ring.told_at:
-        moments.append(ring.told_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank)
+        deadlines.append(ring.told_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank)
     if ring.previous:
-        moments.append(ring.since + OLD_ADDRESS_LIFETIME)
-    return min(moments, default=float("inf"))
+        deadlines.append(ring.since + OLD_ADDRESS_LIFETIME)
+    return min(deadlines, default=float("inf"))

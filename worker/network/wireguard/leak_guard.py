@@ -15,17 +15,17 @@ from worker.network.wireguard.keys import TUNNEL_PREFIX
 def table_script(name: str, interface: str, networks: Collection[tuple[int, int]]) -> str:
     """Return the script that replaces the table, for networks given as (VNI, UDP port)."""
     ports = sorted({port for _, port in networks})
-    among = f"udp dport {{ {', '.join(map(str, ports))} }} accept" if ports else "drop"
-    inside = f"ip6 saddr {TUNNEL_PREFIX} ip6 daddr {TUNNEL_PREFIX} {among}"
-    outside = "\n    ".join(_drop_rule(port, networks) for port in ports)
+    verdict = f"udp dport {{ {', '.join(map(str, ports))} }} accept" if ports else "drop"
+    tunnel_rule = f"ip6 saddr {TUNNEL_PREFIX} ip6 daddr {TUNNEL_PREFIX} {verdict}"
+    drop_rules = "\n    ".join(_drop_rule(port, networks) for port in ports)
     return f"""{delete_script(name)}
 table inet {name} {{
   chain incoming {{
     type filter hook prerouting priority raw; policy accept;
     iifname "{interface}" notrack
-    iifname "{interface}" {inside}
+    iifname "{interface}" {tunnel_rule}
     iifname "{interface}" drop
-    {outside}
+    {drop_rules}
   }}
   chain sent {{
     type filter hook output priority raw; policy accept;
@@ -33,9 +33,9 @@ table inet {name} {{
   }}
   chain outgoing {{
     type filter hook postrouting priority raw; policy accept;
-    oifname "{interface}" {inside}
+    oifname "{interface}" {tunnel_rule}
     oifname "{interface}" drop
-    {outside}
+    {drop_rules}
   }}
 }}
 """
@@ -47,5 +47,5 @@ def delete_script(name: str) -> str:
 
 
 def _drop_rule(port: int, networks: Collection[tuple[int, int]]) -> str:
-    numbers = sorted(number for number, at in networks if at == port)
-    return f"udp dport {port} @th,96,24 {{ {', '.join(map(str, numbers))} }} drop"
+    vnis = sorted(vni for vni, vni_port in networks if vni_port == port)
+    return f"udp dport {port} @th,96,24 {{ {', '.join(map(str, vnis))} }} drop"

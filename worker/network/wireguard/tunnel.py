@@ -70,8 +70,8 @@ class WireGuardTunnel:
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
         """Store the full set of peers of all networks."""
-        here = self._local_node().node_id
-        self._peers, self._rank = config.build_wireguard_peers(peers, here), config.rotation_rank(peers, here)
+        local_id = self._local_node().node_id
+        self._peers, self._rank = config.build_wireguard_peers(peers, local_id), config.rotation_rank(peers, local_id)
 
     def warn_missing_keys(self, peers: Iterable[Peer]) -> None:
         """Warn once about each node among these peers that is unreachable because it has no key."""
@@ -106,8 +106,8 @@ class WireGuardTunnel:
         async with self._lock:
             await self._update_mtu()
             await self._sync_guard_table()
-            former = self._applied.wanted.config.remotes if self._applied else {}
-            await self._sync_device({**former, **self._peers})
+            previous = self._applied.wanted.config.remotes if self._applied else {}
+            await self._sync_device({**previous, **self._peers})
 
     async def release(self, network: LiveNetwork) -> None:
         """Unregister the network after its devices are removed, and delete the WireGuard device if it was the last. Idempotent."""
@@ -140,7 +140,7 @@ class WireGuardTunnel:
         self._cache_valid, self._guarded_networks = False, None
 
     async def _sync_guard_table(self) -> None:
-        networks = frozenset(held for held in self._networks.values() if held[1])
+        networks = frozenset(entry for entry in self._networks.values() if entry[1])
         if networks != self._guarded_networks:
             script = leak_guard.table_script(self._table, self._name, networks)
             await self._threads.run(partial(nft.apply_script, script))
@@ -203,7 +203,7 @@ class WireGuardTunnel:
             self._wakeup.set()
 
     async def _is_device_current(self) -> bool:
-        shown, ring = self._applied, self.keychain.ring
-        if shown is None or not self._cache_valid or shown.wanted.addresses != tuple(keys.own_addresses(ring)):
+        applied, ring = self._applied, self.keychain.ring
+        if applied is None or not self._cache_valid or applied.wanted.addresses != tuple(keys.own_addresses(ring)):
             return False
-        return await self._threads.run(partial(device.poll_index, shown.wanted)) == shown.index
+        return await self._threads.run(partial(device.poll_index, applied.wanted)) == applied.index

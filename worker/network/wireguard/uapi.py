@@ -19,7 +19,6 @@ _SOCKET_TIMEOUT = 5.0  # seconds
 
 
 def socket_path(interface: str) -> Path:
-    """Return the path of the interface's control socket."""
     return _SOCKET_DIR / f"{interface}.sock"
 
 
@@ -56,8 +55,8 @@ def parse_config(text: str) -> WireGuardConfig:
                 key = base64.b64encode(bytes.fromhex(value)).decode()
                 remotes[key] = WireGuardPeer()
             case "endpoint":
-                host, _, far = value.rpartition(":")
-                remotes[key] = replace(remotes[key], host=host.strip("[]"), port=int(far))
+                host, _, remote_port = value.rpartition(":")
+                remotes[key] = replace(remotes[key], host=host.strip("[]"), port=int(remote_port))
             case "persistent_keepalive_interval":
                 remotes[key] = replace(remotes[key], alive=int(value))
             case "allowed_ip":
@@ -97,14 +96,14 @@ def _request(interface: str, request: bytes) -> str:
     try:
         with _connect(interface) as sock:
             sock.sendall(request)
-            answer = b""
-            while not answer.endswith(b"\n\n"):
+            response = b""
+            while not response.endswith(b"\n\n"):
                 if not (part := sock.recv(1 << 16)):
                     break
-                answer += part
+                response += part
     except OSError as error:
         raise Unavailable(f"the WireGuard program of {interface} does not answer: {error}") from None
-    body, _, code = answer.decode().rstrip("\n").rpartition("errno=")
+    body, _, code = response.decode().rstrip("\n").rpartition("errno=")
     if code != "0":
         number = int(code) if code.lstrip("-").isdecimal() else 0
         raise Unavailable(f"the WireGuard program of {interface} refused its settings: {os.strerror(abs(number))}")

@@ -63,13 +63,13 @@ def ensure_running(interface: str, log: Path) -> bool:
         output = stack.enter_context(
             open(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o600), "wb")
         )
-        if (given := _open_with_gro(stack, command, interface)) is not None:
-            environment["WG_TUN_FD"] = str(given)
+        if (tun_fd := _open_with_gro(stack, command, interface)) is not None:
+            environment["WG_TUN_FD"] = str(tun_fd)
         try:
             child = subprocess.Popen(
                 [command, interface],
                 env=environment,
-                pass_fds=[] if given is None else [given],
+                pass_fds=[] if tun_fd is None else [tun_fd],
                 cwd="/",
                 stdin=subprocess.DEVNULL,
                 stdout=output,
@@ -108,8 +108,8 @@ def _open_tun(stack: ExitStack, interface: str, flags: int) -> BinaryIO:
 def _open_with_gro(stack: ExitStack, command: str, interface: str) -> int | None:
     """Open the device with GRO enabled and return the descriptor, or None if wireguard-go has to open the device itself."""
     try:
-        said = subprocess.run([command, "--version"], capture_output=True, timeout=_START_TIMEOUT, check=False).stdout
-        release = re.match(rb"wireguard-go v?0\.0\.(\d{8})\s", said)
+        output = subprocess.run([command, "--version"], capture_output=True, timeout=_START_TIMEOUT, check=False).stdout
+        release = re.match(rb"wireguard-go v?0\.0\.(\d{8})\s", output)
         if release is None or release[1].decode() >= _FIRST_BATCHING_RELEASE:
             return None
         sysfs = open_detached_fs("sysfs")  # /sys may show the devices of another network namespace

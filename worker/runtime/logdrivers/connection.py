@@ -36,15 +36,15 @@ def parse_address(text: str, schemes: Collection[str], port: int) -> LogServerAd
     """
     try:
         parts = urlsplit(text if "://" in text else f"tcp://{text}")
-        found = LogServerAddress(parts.scheme, parts.hostname or "", parts.port or port, parts.path)
+        address = LogServerAddress(parts.scheme, parts.hostname or "", parts.port or port, parts.path)
         if parts.username is not None:
             raise InvalidArgument(f"invalid log address {text!r}: log servers take no account")
     except ValueError:
-        found = LogServerAddress("")
-    local = found.scheme.startswith("unix")
-    if found.scheme not in schemes or not (found.path if local else found.host):
+        address = LogServerAddress("")
+    local = address.scheme.startswith("unix")
+    if address.scheme not in schemes or not (address.path if local else address.host):
         raise InvalidArgument(f"invalid log address {text!r}: it looks like {format_address_examples(schemes)}")
-    return found
+    return address
 
 
 def format_address_examples(schemes: Collection[str]) -> str:
@@ -76,20 +76,20 @@ class LogServerConnection:
     async def _open_datagram_socket(self) -> socket.socket:
         loop = asyncio.get_running_loop()
         if self._address.scheme == "unixgram":
-            places: list[tuple[int, Any]] = [(socket.AF_UNIX, self._address.path)]
+            candidates: list[tuple[int, Any]] = [(socket.AF_UNIX, self._address.path)]
         else:
-            found = await loop.getaddrinfo(self._address.host, self._address.port, type=socket.SOCK_DGRAM)
-            places = [(family, where) for family, *_, where in found]
-        if self._refused.issuperset(places):
+            resolved = await loop.getaddrinfo(self._address.host, self._address.port, type=socket.SOCK_DGRAM)
+            candidates = [(family, address) for family, *_, address in resolved]
+        if self._refused.issuperset(candidates):
             self._refused.clear()
-        family, where = next(place for place in places if place not in self._refused)
-        made = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        family, address = next(candidate for candidate in candidates if candidate not in self._refused)
+        sock = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         try:
-            made.connect(where)
+            sock.connect(address)
         except BaseException:
-            made.close()
+            sock.close()
             raise
-        return made
+        return sock
 
     async def send(self, data: bytes) -> None:
         """Send `data`. Raises OSError."""

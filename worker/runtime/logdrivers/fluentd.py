@@ -32,9 +32,9 @@ class FluentdDriver:
 
     def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
         address = options.get("fluentd-address") or "tcp://localhost:24224"
-        where = parse_address(address, ("tcp", "tls", "unix"), 24224)
+        server = parse_address(address, ("tcp", "tls", "unix"), 24224)
         self._connection = LogServerConnection(
-            where, tls_trust.system_client_context() if where.scheme == "tls" else None
+            server, tls_trust.system_client_context() if server.scheme == "tls" else None
         )
         bool_option(options, "fluentd-async")  # only validated; the engine decides whether a start waits
         self._tag = origin.tag
@@ -69,21 +69,21 @@ class FluentdDriver:
         return self._unacked[1]
 
     def _encode_time(self, line: LogLine) -> Any:
-        seconds, rest = divmod(line.nanos, 1_000_000_000)
+        seconds, nanos = divmod(line.nanos, 1_000_000_000)
         if not self._subsecond_precision:
             return seconds
-        return msgspec.msgpack.Ext(_EVENT_TIME, seconds.to_bytes(4, "big") + rest.to_bytes(4, "big"))
+        return msgspec.msgpack.Ext(_EVENT_TIME, seconds.to_bytes(4, "big") + nanos.to_bytes(4, "big"))
 
     def _build_record(self, line: LogLine) -> dict[str, str]:
         return {**self._common_fields, "source": "stdout" if line.stream == 1 else "stderr", "log": line_text(line)}
 
     async def _wait_for_ack(self, chunk: str) -> None:
-        answer = await self._connection.read(self._ack_timeout)
+        response = await self._connection.read(self._ack_timeout)
         try:
-            arrived = msgspec.msgpack.decode(answer) == {"ack": chunk}
+            acked = msgspec.msgpack.decode(response) == {"ack": chunk}
         except msgspec.DecodeError:
-            arrived = False
-        if not arrived:
+            acked = False
+        if not acked:
             raise ConnectionError("the log server did not say that the lines arrived")
         self._unacked = (), ""
 

@@ -57,13 +57,13 @@ class GelfDriver:
         for line in split_long_lines(lines) if self._connection.is_datagram else lines:
             if not line.data.strip():
                 continue  # GELF requires a non-empty message
-            level, moment = SEVERITIES[line.stream], line.nanos / 1e9
+            level, timestamp = SEVERITIES[line.stream], line.nanos / 1e9
             data = msgspec.json.encode(
-                {**self._fields, "short_message": line_text(line), "timestamp": moment, "level": level}
+                {**self._fields, "short_message": line_text(line), "timestamp": timestamp, "level": level}
             )
             if self._connection.is_datagram:
-                for piece in split_into_chunks(self._compress(data)):
-                    await self._connection.send(piece)
+                for chunk in split_into_chunks(self._compress(data)):
+                    await self._connection.send(chunk)
             else:
                 await self._connection.send(data + b"\0")
 
@@ -86,7 +86,7 @@ def split_into_chunks(data: bytes) -> Iterator[bytes]:
         yield data
         return
     size = _CHUNK_SIZE - 12
-    parts = [data[at : at + size] for at in range(0, len(data), size)][:_MAX_CHUNKS]
+    parts = [data[offset : offset + size] for offset in range(0, len(data), size)][:_MAX_CHUNKS]
     id = os.urandom(8)
-    for place, part in enumerate(parts):
-        yield b"\x1e\x0f" + id + bytes((place, len(parts))) + part
+    for index, part in enumerate(parts):
+        yield b"\x1e\x0f" + id + bytes((index, len(parts))) + part

@@ -46,9 +46,13 @@ class JournaldDriver:
 
     async def send(self, lines: Sequence[LogLine]) -> None:
         for line in lines:
-            moment = datetime.fromtimestamp(line.nanos / 1e9, UTC).isoformat()
-            own = {"MESSAGE": line_text(line), "PRIORITY": str(SEVERITIES[line.stream]), "SYSLOG_TIMESTAMP": moment}
-            data = self._fields + b"".join(_encode_field(name, value) for name, value in own.items())
+            timestamp = datetime.fromtimestamp(line.nanos / 1e9, UTC).isoformat()
+            fields = {
+                "MESSAGE": line_text(line),
+                "PRIORITY": str(SEVERITIES[line.stream]),
+                "SYSLOG_TIMESTAMP": timestamp,
+            }
+            data = self._fields + b"".join(_encode_field(name, value) for name, value in fields.items())
             try:
                 await self._connection.send(data)
             except OSError as error:
@@ -61,15 +65,15 @@ class JournaldDriver:
 
     def _send_as_memfd(self, data: bytes) -> None:
         """Send an entry that is too large for a datagram as a sealed memfd."""
-        file = os.memfd_create("log", os.MFD_ALLOW_SEALING | os.MFD_CLOEXEC)
+        fd = os.memfd_create("log", os.MFD_ALLOW_SEALING | os.MFD_CLOEXEC)
         try:
-            os.write(file, data)
-            fcntl.fcntl(file, fcntl.F_ADD_SEALS, _SEALS)
+            os.write(fd, data)
+            fcntl.fcntl(fd, fcntl.F_ADD_SEALS, _SEALS)
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
-                rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [file]))]
+                rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [fd]))]
                 sock.sendmsg([], rights, 0, self._path)
         finally:
-            os.close(file)
+            os.close(fd)
 
 
 def _user_field_name(name: str) -> str:

@@ -42,19 +42,19 @@ class LogQueue:
 
     async def run(self) -> None:
         """Write lines until canceled, then flush the rest. A write in progress finishes first, so that it is not repeated."""
-        writing: asyncio.Task[None] | None = None
+        write_task: asyncio.Task[None] | None = None
         try:
             while True:
                 await self._has_lines.wait()
-                writing = asyncio.create_task(self._write_batch())
-                await asyncio.shield(writing)
+                write_task = asyncio.create_task(self._write_batch())
+                await asyncio.shield(write_task)
                 if self._failing:
                     await asyncio.sleep(RETRY_DELAY)
         finally:
             with suppress(TimeoutError):
                 async with asyncio.timeout(FLUSH_TIMEOUT):
-                    if writing and not writing.done():
-                        await writing
+                    if write_task and not write_task.done():
+                        await write_task
                     while self._lines and not self._failing:
                         await self._write_batch()
             self._driver.close()
@@ -62,12 +62,12 @@ class LogQueue:
     async def _write_batch(self) -> None:
         """Write the next batch. On failure it stays queued, because it is unknown which lines arrived."""
         lines, lost = [self._lines[number] for number in range(min(BATCH_SIZE, len(self._lines)))], self._dropped_count
-        told = [LogLine(time.time_ns(), 1, msgspec.json.encode({"lost": lost}) + b"\n")] if lost else []
+        notice = [LogLine(time.time_ns(), 1, msgspec.json.encode({"lost": lost}) + b"\n")] if lost else []
         try:
             if not self._is_open:
                 await self._driver.open()
                 self._is_open = True
-            await self._driver.send([*told, *lines])
+            await self._driver.send([*notice, *lines])
         except OSError as error:  # includes TimeoutError
             self._on_write_error(error)
             return
@@ -85,9 +85,9 @@ class LogQueue:
 
     def _dequeue_written(self, lines: list[LogLine], lost: int) -> None:
         """Dequeue the written lines. Those that overflowed from the queue during the write do not count as dropped."""
-        gone = min(self._dropped_count - lost, len(lines))
-        self._dropped_count -= lost + gone
-        for _ in lines[gone:]:
+        evicted = min(self._dropped_count - lost, len(lines))
+        self._dropped_count -= lost + evicted
+        for _ in lines[evicted:]:
             self._lines.popleft()
         if not self._lines:
             self._has_lines.clear()

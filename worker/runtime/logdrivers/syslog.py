@@ -64,16 +64,16 @@ class SyslogDriver:
             self._connection.close()
 
     def _format_message(self, line: LogLine) -> bytes:
-        priority, origin, pid = self._facility * 8 + SEVERITIES[line.stream], self._source, os.getpid()
+        priority, source, pid = self._facility * 8 + SEVERITIES[line.stream], self._source, os.getpid()
         if self._format.startswith("rfc5424"):
-            moment = datetime.fromtimestamp(line.nanos / 1e9, UTC)
-            stamp = moment.isoformat(timespec="microseconds" if self._format == "rfc5424micro" else "seconds")
-            tag = origin.tag.replace(" ", "_")  # fields are separated by spaces
-            head = f"<{priority}>1 {stamp} {origin.hostname} {tag} {pid} {tag} - "
+            logged_at = datetime.fromtimestamp(line.nanos / 1e9, UTC)
+            stamp = logged_at.isoformat(timespec="microseconds" if self._format == "rfc5424micro" else "seconds")
+            tag = source.tag.replace(" ", "_")  # fields are separated by spaces
+            head = f"<{priority}>1 {stamp} {source.hostname} {tag} {pid} {tag} - "
         else:
             stamp = time.strftime("%b %e %H:%M:%S", time.localtime(line.nanos // 1_000_000_000))
-            host = f"{origin.hostname} " if self._format else ""
-            head = f"<{priority}>{stamp} {host}{origin.tag}[{pid}]: "
+            host = f"{source.hostname} " if self._format else ""
+            head = f"<{priority}>{stamp} {host}{source.tag}[{pid}]: "
         message = f"{head}{line_text(line)}\n".encode()
         # RFC 5425: messages over TLS are length-prefixed.
         return b"%d %s" % (len(message), message) if self._tls and self._format.startswith("rfc5424") else message
@@ -107,9 +107,9 @@ def _tls_context(options: Mapping[str, str]) -> ssl.SSLContext:
         if files[1]:
             context.load_cert_chain(files[1], files[2] or None)
     except OSError as error:  # includes ssl.SSLError
-        named = ", ".join(filter(None, files))
+        paths = ", ".join(filter(None, files))
         missing = next((file for file in files if file and not Path(file).exists()), "")
-        raise InvalidArgument(f"the log driver's certificates cannot be used: {missing or named}: {error}") from None
+        raise InvalidArgument(f"the log driver's certificates cannot be used: {missing or paths}: {error}") from None
     # Docker treats any value as true, so values such as "yes" must keep working.
     if options.get("syslog-tls-skip-verify", "").lower() not in FALSE_VALUES:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

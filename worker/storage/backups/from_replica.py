@@ -72,8 +72,8 @@ class ReplicaBackups:
             ReplicaBackupRequest(target=target.name, tag=tag, since=datetime.now(UTC) - MAX_REPLICA_AGE)
         )
         path, last = REPLICA_BACKUP_PATH.format(name=name), dict[str, Any]()
-        async with self._peers.checked_request("POST", address, path, data=body, timeout=_IDLE_TIMEOUT) as answer:
-            async for line in answer.content:
+        async with self._peers.checked_request("POST", address, path, data=body, timeout=_IDLE_TIMEOUT) as response:
+            async for line in response.content:
                 last = msgspec.json.decode(line, type=dict[str, Any])
                 if "error" in last:
                     raise error_from_status(last["status"], last["error"])
@@ -90,10 +90,10 @@ class ReplicaBackups:
         name = request.match_info["name"]
         self._replicator.require_primary(name, peer.node_id)
         try:
-            asked = msgspec.json.decode(await request.read(), type=ReplicaBackupRequest)
+            spec = msgspec.json.decode(await request.read(), type=ReplicaBackupRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"what is to be saved cannot be read: {error}") from None
-        return await http.stream_response(request, self._stream_backup(name, asked, peer.node_id), whole=True)
+        return await http.stream_response(request, self._stream_backup(name, spec, peer.node_id), whole=True)
 
     def _assigned_target(self, name: str) -> Target:
         """Return a target that the managers assigned to this node. Raises NotFound."""
@@ -101,13 +101,13 @@ class ReplicaBackups:
             raise NotFound(f"the managers have not told this node of target {name}", ("target", name))
         return self._backups.targets.find(name)
 
-    async def _stream_backup(self, name: str, asked: ReplicaBackupRequest, home: str) -> AsyncGenerator[bytes, None]:
-        """Run the backup and yield JSON lines; an error is the last line. The snapshot's host is the primary, `home`, not this node."""
+    async def _stream_backup(self, name: str, spec: ReplicaBackupRequest, primary: str) -> AsyncGenerator[bytes, None]:
+        """Run the backup and yield JSON lines; an error is the last line. The snapshot's host is `primary`, not this node."""
         try:
-            async with self._replicator.replica_readers.open(name, asked.since) as folder:
-                options = "--host", home, "--tag", asked.tag
+            async with self._replicator.replica_readers.open(name, spec.since) as directory:
+                options = "--host", primary, "--tag", spec.tag
                 async with aclosing(
-                    self._backups.back_up_directory(name, folder, self._assigned_target(asked.target), *options)
+                    self._backups.back_up_directory(name, directory, self._assigned_target(spec.target), *options)
                 ) as messages:
                     async for message in messages:
                         yield msgspec.json.encode(message) + b"\n"

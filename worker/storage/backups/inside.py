@@ -18,34 +18,34 @@ from worker.runtime.syscalls import MS_BIND, MS_REC, MS_SLAVE, MS_UNBINDABLE
 VOLUMES_ROOT = "/volumes"
 
 
-def main(parent: str, machine: str, root: str, name: str, folder: str, *command: str) -> None:
-    """Execute `command` with host name `machine`. `root` is an empty directory. If `folder` is empty, no volume is mounted."""
+def main(parent: str, hostname: str, root: str, name: str, directory: str, *command: str) -> None:
+    """Execute `command` with host name `hostname`. `root` is an empty directory. If `directory` is empty, no volume is mounted."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # shells ignore SIGINT in background jobs
     syscalls.die_with_parent(signal.SIGINT)
     if os.getppid() != int(parent):
         sys.exit(1)
     syscalls.unshare(syscalls.CLONE_NEWNS | syscalls.CLONE_NEWUTS)
-    socket.sethostname(machine)
+    socket.sethostname(hostname)
     syscalls.mount("", "/", flags=MS_REC | MS_SLAVE)  # propagate the host's unmounts
-    if folder:
-        _enter_private_root(root, name, folder)
+    if directory:
+        _enter_private_root(root, name, directory)
     os.execvp(command[0], command)
 
 
-def _enter_private_root(root: str, name: str, folder: str) -> None:
+def _enter_private_root(root: str, name: str, directory: str) -> None:
     """Chroot into a tmpfs that mirrors the host's root, so that /volumes need not be created on the host."""
     syscalls.mount("root", root, "tmpfs", options="mode=755")
     syscalls.mount("", root, flags=MS_UNBINDABLE)
     for entry in os.scandir("/"):
-        place = f"{root}/{entry.name}"
+        path = f"{root}/{entry.name}"
         if entry.is_symlink():
-            os.symlink(os.readlink(entry.path), place)
+            os.symlink(os.readlink(entry.path), path)
         elif entry.is_dir() and entry.path != VOLUMES_ROOT:
-            os.mkdir(place)
-            syscalls.mount(entry.path, place, flags=MS_BIND | MS_REC)
-    place = f"{root}{VOLUMES_ROOT}/{name}"
-    os.makedirs(place)
-    syscalls.mount(folder, place, flags=MS_BIND)
+            os.mkdir(path)
+            syscalls.mount(entry.path, path, flags=MS_BIND | MS_REC)
+    path = f"{root}{VOLUMES_ROOT}/{name}"
+    os.makedirs(path)
+    syscalls.mount(directory, path, flags=MS_BIND)
     os.chroot(root)
     os.chdir("/")
 

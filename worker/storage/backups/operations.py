@@ -98,23 +98,23 @@ class BackupOperations:
         self.backup_hooks: BackupHooks = lambda name: nullcontext(True)
         self.targets = TargetStore(engine.settings.root / "backups")
 
-    async def back_up(self, name: str, place: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
+    async def back_up(self, name: str, ref: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
         """Back up a volume.
 
         The final message's `aux` holds the snapshot ID, the volume's Size and the bytes Added to the repository.
 
         Scheduled backups pass a `tag`, and may be taken from a replica on another node.
         """
-        target = mask_credentials(place if isinstance(place, str) else place.name)
+        target = mask_credentials(ref if isinstance(ref, str) else ref.name)
         self._engine.events.publish("volume", "backup_start", name, {"target": target})
-        self._set_progress(name, now := BackupProgress(datetime.now(UTC)))
+        self._set_progress(name, progress := BackupProgress(datetime.now(UTC)))
         try:
-            async with aclosing(self._back_up(name, place, key, tag)) as messages:
+            async with aclosing(self._back_up(name, ref, key, tag)) as messages:
                 async for message in messages:
-                    self._set_progress(name, now := now.updated_from(message))
-                    if made := message.get("aux"):
-                        told = {"target": target, "snapshot": made["ID"], "size": str(made["Size"])}
-                        self._engine.events.publish("volume", "backup", name, told)
+                    self._set_progress(name, progress := progress.updated_from(message))
+                    if result := message.get("aux"):
+                        attributes = {"target": target, "snapshot": result["ID"], "size": str(result["Size"])}
+                        self._engine.events.publish("volume", "backup", name, attributes)
                     yield message
         except ShoalError as error:
             self._engine.events.publish("volume", "backup_failed", name, {"error": error.message})
@@ -122,21 +122,21 @@ class BackupOperations:
         finally:
             self._set_progress(name, None)
 
-    def _set_progress(self, name: str, running: BackupProgress | None) -> None:
-        if self.in_progress.get(name) != running:
-            others = {volume: one for volume, one in self.in_progress.items() if volume != name}
-            self.in_progress = {**others, name: running} if running else others
+    def _set_progress(self, name: str, progress: BackupProgress | None) -> None:
+        if self.in_progress.get(name) != progress:
+            others = {volume: other for volume, other in self.in_progress.items() if volume != name}
+            self.in_progress = {**others, name: progress} if progress else others
             self.on_change()
 
-    async def _back_up(self, name: str, place: TargetRef, key: str, tag: str) -> ProgressMessages:
+    async def _back_up(self, name: str, ref: TargetRef, key: str, tag: str) -> ProgressMessages:
         require_tools("restic", "rsync")
         volume = self._engine.volumes.get(name)
         if tag:  # restic splits the value at commas, so nodes of the previous release also write both tags
             tag = f"{tag},{format_series_tag(first_creation_time(volume))}"
-        found = self._resolve_target(place)
-        async with self._init_locks[found.repository]:
-            target, made = await self._open_or_init(found, key)
-        if made:
+        resolved = self._resolve_target(ref)
+        async with self._init_locks[resolved.repository]:
+            target, show_key = await self._open_or_init(resolved, key)
+        if show_key:
             yield {"stream": _NEW_KEY_NOTICE.format(place=target.location, key=target.key)}
         if tag and self.back_up_from_replica:
             try:
@@ -147,40 +147,40 @@ class BackupOperations:
             except ShoalError as error:
                 log.info("a volume is saved where it is", volume=name, reason=error.message)
         yield _progress_message(name, "Copying")
-        async with stage_volume(self._engine, name, self.backup_hooks) as copy:
-            if copy.held:
-                who = "1 container" if copy.held == 1 else f"{copy.held} containers"
-                yield _progress_message(name, f"Copied, {who} stood still for {copy.seconds:.1f} s")
+        async with stage_volume(self._engine, name, self.backup_hooks) as staged:
+            if staged.held:
+                containers = "1 container" if staged.held == 1 else f"{staged.held} containers"
+                yield _progress_message(name, f"Copied, {containers} stood still for {staged.seconds:.1f} s")
             # Staged files are new, so their inodes and ctimes are meaningless. --force makes restic read them all; it still
             # uploads only new data.
             options = "--force", *(("--tag", tag) if tag else ())
-            async with aclosing(self.back_up_directory(name, copy.folder, target, *options)) as messages:
+            async with aclosing(self.back_up_directory(name, staged.folder, target, *options)) as messages:
                 async for message in messages:
                     yield message
 
-    async def back_up_directory(self, name: str, folder: Path, target: Target, *options: str) -> ProgressMessages:
-        """Save `folder`, which must not change during the call, as a new snapshot of the volume.
+    async def back_up_directory(self, name: str, directory: Path, target: Target, *options: str) -> ProgressMessages:
+        """Save `directory`, which must not change during the call, as a new snapshot of the volume.
 
         `options` are passed to `restic backup`.
         """
-        restic, done = self._restic(target), dict[str, Any]()
+        restic, summary = self._restic(target), dict[str, Any]()
         arguments = "backup", *options, f"{VOLUMES_ROOT}/{name}"
-        async with aclosing(restic.stream_json(*arguments, name=name, folder=folder)) as documents:
+        async with aclosing(restic.stream_json(*arguments, name=name, folder=directory)) as documents:
             async for document in documents:
                 if document["message_type"] == "status":
                     yield _progress_message(
                         name, "Saving", document.get("bytes_done", 0), document.get("total_bytes", 0)
                     )
                 elif document["message_type"] == "summary":
-                    done = document
-        snapshot, size = done.get("snapshot_id", ""), done.get("total_bytes_processed", 0)
+                    summary = document
+        snapshot, size = summary.get("snapshot_id", ""), summary.get("total_bytes_processed", 0)
         yield _progress_message(name, "Saved")
         if restic.failed_nodes:
             yield {
                 "status": f"Not on all nodes of the target yet, the others pass it on later: {told_of(restic.failed_nodes)}"
             }
         yield {"status": f"Volume {name} is saved as snapshot {snapshot[:8]}"}
-        yield {"aux": {"ID": snapshot, "Size": size, "Added": done.get("data_added", 0)}}
+        yield {"aux": {"ID": snapshot, "Size": size, "Added": summary.get("data_added", 0)}}
 
     async def ensure_repository(self, target: Target) -> None:
         """Initialize the repository if it does not exist. Raises ShoalError if this node cannot use it."""
@@ -192,26 +192,26 @@ class BackupOperations:
     def cluster_tag(self) -> str:
         return f"{CLUSTER_TAG_PREFIX}{self._cluster_id()}"
 
-    def _resolve_target(self, place: TargetRef) -> Target:
-        return self.targets.find(place) if isinstance(place, str) else self.targets.resolve_cluster_target(place)
+    def _resolve_target(self, ref: TargetRef) -> Target:
+        return self.targets.find(ref) if isinstance(ref, str) else self.targets.resolve_cluster_target(ref)
 
     async def _open_or_init(self, target: Target, key: str) -> tuple[Target, bool]:
         """Open or initialize the repository. Return the target, and whether a generated key must be shown to the user.
 
         The key of a named target was already shown by `target add`. A repository that existed before is never recreated.
         """
-        wanted = replace(target, key=key or target.key or generate_repository_key())
+        keyed = replace(target, key=key or target.key or generate_repository_key())
         try:
-            await self._verify_repository(wanted, known=bool(key or target.key))
+            await self._verify_repository(keyed, known=bool(key or target.key))
         except NotFound as error:
             if target.begun:
                 raise NotFound(
                     f"{error.message}. There was one before: is its disk mounted? To begin anew, use `shoal volume target rm {target.name}`"
                 ) from None
-            self.targets.save(wanted)  # before init: a repository is unreadable if its key is lost
-            await self._restic(wanted).run("init")
-            return self._mark_initialized(wanted), not key and target.name == target.repository
-        return self._mark_initialized(wanted), False
+            self.targets.save(keyed)  # before init: a repository is unreadable if its key is lost
+            await self._restic(keyed).run("init")
+            return self._mark_initialized(keyed), not key and target.name == target.repository
+        return self._mark_initialized(keyed), False
 
     async def _verify_repository(self, target: Target, *, known: bool) -> None:
         """Raise NotFound if the repository does not exist, or Forbidden if the key is wrong."""
@@ -225,45 +225,45 @@ class BackupOperations:
             ) from None
 
     def _mark_initialized(self, target: Target) -> Target:
-        begun = replace(target, begun=True)
-        if not target.begun if target.shared else begun != self.targets.find(target.name):
-            self.targets.save(begun)
-        return begun
+        initialized = replace(target, begun=True)
+        if not target.begun if target.shared else initialized != self.targets.find(target.name):
+            self.targets.save(initialized)
+        return initialized
 
-    async def _open_existing(self, place: TargetRef, key: str) -> Target:
+    async def _open_existing(self, ref: TargetRef, key: str) -> Target:
         """Resolve a target and verify that its repository exists and its key is correct."""
         require_tools("restic")
-        target = self._resolve_target(place)
-        wanted = replace(target, key=key or target.key or generate_repository_key())
-        await self._verify_repository(wanted, known=bool(key or target.key))
-        return self._mark_initialized(wanted)
+        target = self._resolve_target(ref)
+        keyed = replace(target, key=key or target.key or generate_repository_key())
+        await self._verify_repository(keyed, known=bool(key or target.key))
+        return self._mark_initialized(keyed)
 
-    async def list_snapshots(self, place: TargetRef, volume: str = "", key: str = "") -> Sequence[BackupSnapshot]:
+    async def list_snapshots(self, ref: TargetRef, volume: str = "", key: str = "") -> Sequence[BackupSnapshot]:
         """Return the snapshots of all nodes, oldest first."""
-        return await self._list_snapshots(await self._open_existing(place, key), volume)
+        return await self._list_snapshots(await self._open_existing(ref, key), volume)
 
     async def _list_snapshots(self, target: Target, volume: str) -> Sequence[BackupSnapshot]:
-        found = msgspec.json.decode(
+        entries = msgspec.json.decode(
             await self._restic(target).run("snapshots", "--json", "--no-lock"), type=list[_ResticSnapshot] | None
         )
-        shown = [
+        snapshots = [
             BackupSnapshot(
-                id=one.id,
+                id=entry.id,
                 volume=path.removeprefix(f"{VOLUMES_ROOT}/"),
-                node=one.hostname,
-                time=one.time,
-                tags=one.tags or [],
+                node=entry.hostname,
+                time=entry.time,
+                tags=entry.tags or [],
             )
-            for one in found or []
-            for path in one.paths
+            for entry in entries or []
+            for path in entry.paths
             if path.startswith(f"{VOLUMES_ROOT}/") and volume in ("", path.removeprefix(f"{VOLUMES_ROOT}/"))
         ]
-        return sorted(shown, key=lambda snapshot: snapshot.time)
+        return sorted(snapshots, key=lambda snapshot: snapshot.time)
 
     async def restore(
         self,
         name: str,
-        place: TargetRef,
+        ref: TargetRef,
         *,
         to: str = "",
         at: str = "",
@@ -283,17 +283,17 @@ class BackupOperations:
                 "by --set-aside",
                 ("volume", to),
             )
-        target = await self._open_existing(place, key)
-        own = self._node_id(), self.cluster_tag
+        target = await self._open_existing(ref, key)
+        origins = self._node_id(), self.cluster_tag
         snapshots = await self._list_snapshots(target, name)
-        snapshot = select_snapshot(snapshots, name, own=own, node=node, latest=latest)
+        snapshot = select_snapshot(snapshots, name, own=origins, node=node, latest=latest)
         labels = {FIRST_CREATED: f"{assign_series(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"}
         yield _progress_message(to, "Restoring")
         if set_aside:
             await release_volume(self._engine, to)
-        async with self._engine.volumes.restore_into(to, set_aside=set_aside, labels=labels) as folder:
+        async with self._engine.volumes.restore_into(to, set_aside=set_aside, labels=labels) as directory:
             arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES_ROOT}/{name}", snapshot.id
-            async with aclosing(self._restic(target).stream_json(*arguments, name=name, folder=folder)) as documents:
+            async with aclosing(self._restic(target).stream_json(*arguments, name=name, folder=directory)) as documents:
                 async for document in documents:
                     if document["message_type"] == "status":
                         yield _progress_message(
@@ -302,29 +302,29 @@ class BackupOperations:
         yield _progress_message(to, "Restored")
         yield {"status": f"Volume {to} is as {name} was at {snapshot.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"}
 
-    async def check(self, place: TargetRef, *, data: bool = False, key: str = "") -> ProgressMessages:
+    async def check(self, ref: TargetRef, *, data: bool = False, key: str = "") -> ProgressMessages:
         """Check the repository's integrity. With `data`, also read and verify all stored data."""
-        restic = self._restic(await self._open_existing(place, key))
+        restic = self._restic(await self._open_existing(ref, key))
         async with aclosing(restic.stream_lines("check", *(["--read-data"] if data else []))) as lines:
             async for line in lines:
                 yield {"stream": f"{line.decode(errors='replace')}\n"}
 
-    async def unlock(self, place: TargetRef) -> None:
+    async def unlock(self, ref: TargetRef) -> None:
         """Remove stale locks, such as those of killed restic processes. Live locks are kept."""
-        await self._restic(self._resolve_target(place)).run("unlock")
+        await self._restic(self._resolve_target(ref)).run("unlock")
 
-    async def apply_retention(self, name: str, place: TargetRef, keep: Mapping[str, int]) -> None:
+    async def apply_retention(self, name: str, ref: TargetRef, keep: Mapping[str, int]) -> None:
         """Forget the scheduled backups that the policy `keep` does not retain (see common/notation/backups.py).
 
         Raises Conflict if the repository is locked.
         """
         await retention.forget_expired(
-            self._restic(self._resolve_target(place)), f"{VOLUMES_ROOT}/{name}", self.cluster_tag, keep
+            self._restic(self._resolve_target(ref)), f"{VOLUMES_ROOT}/{name}", self.cluster_tag, keep
         )
 
-    async def prune_if_responsible(self, place: TargetRef) -> None:
+    async def prune_if_responsible(self, ref: TargetRef) -> None:
         """Free the space of forgotten snapshots, if this node is responsible for pruning the repository."""
-        target = self._resolve_target(place)
+        target = self._resolve_target(ref)
         if target.places or retention.elect_pruner(await self._list_snapshots(target, "")) == self._node_id():
             await retention.prune(self._restic(target))
 
@@ -333,42 +333,47 @@ class BackupOperations:
 
 
 def select_snapshot(
-    found: Sequence[BackupSnapshot], name: str, *, own: Collection[str], node: str, latest: datetime | None
+    snapshots: Sequence[BackupSnapshot], name: str, *, own: Collection[str], node: str, latest: datetime | None
 ) -> BackupSnapshot:
     """Select the newest snapshot no later than `latest`, preferring origins in `own`.
 
     Raises NotFound if none matches, or Conflict if the choice is ambiguous.
     """
-    fitting = [one for one in found if one.node.startswith(node) and (latest is None or one.time <= latest)]
-    if not fitting:
-        first = f": the first is of {found[0].time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if found else ""
+    matches = [item for item in snapshots if item.node.startswith(node) and (latest is None or item.time <= latest)]
+    if not matches:
+        first = f": the first is of {snapshots[0].time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if snapshots else ""
         raise NotFound(f"there is no such snapshot of volume {name}{first}", ("volume", name))
-    known = [one for one in fitting if one.origin in own]
-    nodes = {one.node for one in fitting}
-    if not known and len(nodes) > 1 and len({one.origin for one in fitting}) > 1:
+    preferred = [item for item in matches if item.origin in own]
+    nodes = {item.node for item in matches}
+    if not preferred and len(nodes) > 1 and len({item.origin for item in matches}) > 1:
         raise Conflict(
             f"several nodes have snapshots of a volume {name}: choose one by --node: {', '.join(sorted(nodes))}"
         )
-    newest, series = (known or fitting)[-1], assign_series(found)
-    if not node and known and _has_foreign_series(fitting, newest, own, series):
+    newest, series = (preferred or matches)[-1], assign_series(snapshots)
+    if not node and preferred and _has_foreign_series(matches, newest, own, series):
         reason = "has backups from more than one cluster"
-    elif latest is None and _is_recently_recreated(fitting, newest):
+    elif latest is None and _is_recently_recreated(matches, newest):
         reason = "was recreated after some of its backups were taken"
     else:
         return newest
     raise Conflict(
         f"volume {name} {reason}, so the newest backup may be of an empty volume. Choose one (oldest first): "
-        + _format_choices(fitting, series),
+        + _format_choices(matches, series),
         ("volume", name),
     )
 
 
 def _has_foreign_series(
-    snapshots: Sequence[BackupSnapshot], selected: BackupSnapshot, own: Collection[str], series: Mapping[str, datetime]
+    snapshots: Sequence[BackupSnapshot],
+    selected: BackupSnapshot,
+    origins: Collection[str],
+    series: Mapping[str, datetime],
 ) -> bool:
     """Return whether another cluster has scheduled backups that the selected snapshot does not descend from."""
     newest = {
-        one.origin: one for one in snapshots if one.origin.startswith(CLUSTER_TAG_PREFIX) and one.origin not in own
+        item.origin: item
+        for item in snapshots
+        if item.origin.startswith(CLUSTER_TAG_PREFIX) and item.origin not in origins
     }
     return any(series[last.id] != parse_series_tag(selected) for last in newest.values())
 

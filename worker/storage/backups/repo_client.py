@@ -21,7 +21,7 @@ _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, 
 
 
 class RepoClient:
-    """Accesses a target's repository on the node `place`. Use it inside `peers.use()`. All methods may raise REPO_ERRORS."""
+    """Accesses a target's repository on `node`. Use it inside `peers.use()`. All methods may raise REPO_ERRORS."""
 
     def __init__(self, peers: PeerClient, place: NodeLocation, target: str) -> None:
         self.node = place
@@ -29,9 +29,9 @@ class RepoClient:
         self._path = f"{REPOSITORIES_PATH}{target}/"
 
     async def list(self, kind: str) -> list[RepoFile]:
-        async with self.open("GET", f"{kind}/") as answer:
+        async with self.open("GET", f"{kind}/") as response:
             try:
-                return msgspec.json.decode(await answer.read(), type=list[RepoFile])
+                return msgspec.json.decode(await response.read(), type=list[RepoFile])
             except msgspec.MsgspecError as error:
                 raise Unavailable(f"its answer cannot be read: {error}") from None
 
@@ -42,9 +42,9 @@ class RepoClient:
 
     async def put(self, file: str, size: int, chunks: AsyncIterator[bytes]) -> None:
         """Upload a file, and return once it is on the node's disk."""
-        async with asyncio.timeout(_RESPONSE_TIMEOUT) as limit:
+        async with asyncio.timeout(_RESPONSE_TIMEOUT) as deadline:
             headers = {"Content-Length": str(size)}
-            async with self._request("POST", file, data=_with_chunk_timeout(chunks, limit), headers=headers):
+            async with self._request("POST", file, data=_with_chunk_timeout(chunks, deadline), headers=headers):
                 pass
 
     async def remove(self, file: str) -> None:
@@ -57,12 +57,12 @@ class RepoClient:
         return self._peers.checked_request(method, self.node.address, self._path + file, **options)
 
 
-async def _with_chunk_timeout(chunks: AsyncIterator[bytes], limit: asyncio.Timeout) -> AsyncIterator[bytes]:
+async def _with_chunk_timeout(chunks: AsyncIterator[bytes], deadline: asyncio.Timeout) -> AsyncIterator[bytes]:
     """Yield the chunks with a timeout for each. Time spent waiting for the source does not count against the receiving node."""
     clock = asyncio.get_running_loop().time
-    limit.reschedule(None)
+    deadline.reschedule(None)
     async for chunk in chunks:
-        limit.reschedule(clock() + _RESPONSE_TIMEOUT)
+        deadline.reschedule(clock() + _RESPONSE_TIMEOUT)
         yield chunk
-        limit.reschedule(None)
-    limit.reschedule(clock() + _FILE_WRITE_TIMEOUT)
+        deadline.reschedule(None)
+    deadline.reschedule(clock() + _FILE_WRITE_TIMEOUT)

@@ -80,8 +80,10 @@ class RepoStore:
 
     def set_desired(self, targets: Mapping[str, Target]) -> None:
         """Apply the targets from this node's assignments, keyed by name."""
-        own = self._node_id()
-        self._targets = {name: one for name, one in targets.items() if own in [place.node_id for place in one.places]}
+        local_id = self._node_id()
+        self._targets = {
+            name: target for name, target in targets.items() if local_id in [node.node_id for node in target.places]
+        }
         self._targets_changed.set()
 
     def routes(self) -> Sequence[PeerRoute]:
@@ -110,14 +112,14 @@ class RepoStore:
         return self._directory / (await self._resolve_target(request)).name
 
     async def _handle_list(self, request: web.Request, _: Peer) -> web.Response:
-        folder = await self._repository_dir(request) / request.match_info["kind"]
-        return http.json_response(await asyncio.to_thread(lambda: [*_list_files(folder)]))
+        directory = await self._repository_dir(request) / request.match_info["kind"]
+        return http.json_response(await asyncio.to_thread(lambda: [*_list_files(directory)]))
 
     async def _handle_download(self, request: web.Request, _: Peer) -> web.StreamResponse:
-        place = _file_path(await self._repository_dir(request), request.match_info["file"])
-        if not place.is_file():
+        path = _file_path(await self._repository_dir(request), request.match_info["file"])
+        if not path.is_file():
             raise NotFound(f"this node has no {request.match_info['file']} of target {request.match_info['target']}")
-        return web.FileResponse(place)
+        return web.FileResponse(path)
 
     async def _handle_upload(self, request: web.Request, peer: Peer) -> web.Response:
         """Verify and store an uploaded file. It is durable when the response is sent."""
@@ -127,17 +129,17 @@ class RepoStore:
             raise InvalidArgument("the length of the body is missing")
         ensure_private_dir(self._upload_dir)
         require_free_space(self._directory, request.content_length, "a backup")
-        aside = self._upload_dir / hex_id()
+        temp = self._upload_dir / hex_id()
         try:
             with translate_disk_full("a backup"):
-                digest = await _receive_file(aside, request.content_length, request.content.iter_any())
+                digest = await _receive_file(temp, request.content_length, request.content.iter_any())
                 if file != CONFIG and not file.endswith(digest):
                     raise InvalidArgument(f"{file} was damaged on its way")
                 async with self._locks[file]:
                     if peer.node_id == target.places[0].node_id or _file_path(repository, file) not in self._tombstones:
-                        await run_in_thread_shielded(_commit_upload, aside, repository, file)
+                        await run_in_thread_shielded(_commit_upload, temp, repository, file)
         finally:
-            aside.unlink(missing_ok=True)
+            temp.unlink(missing_ok=True)
         if file.startswith(SNAPSHOTS):
             self.sync_needed.set()
         return http.empty_response(200)
@@ -146,25 +148,25 @@ class RepoStore:
         target, file = await self._resolve_target(request), request.match_info["file"]
         if not file.startswith(LOCKS) and peer.node_id != target.places[0].node_id:
             raise Forbidden(f"node {peer.node_id} cannot remove backups here", ("node", peer.node_id))
-        place = _file_path(self._directory / target.name, file)
+        path = _file_path(self._directory / target.name, file)
         async with self._locks[file]:
             if file != CONFIG and not file.startswith(LOCKS):
-                self._add_tombstone(place)
+                self._add_tombstone(path)
             try:
-                place.unlink()
+                path.unlink()
             except FileNotFoundError:
                 raise NotFound(f"{file} is gone already") from None
         return http.empty_response(200)
 
-    def _add_tombstone(self, place: Path) -> None:
-        self._tombstones[place] = now = time.monotonic()
-        self._tombstones.move_to_end(place)
+    def _add_tombstone(self, path: Path) -> None:
+        self._tombstones[path] = now = time.monotonic()
+        self._tombstones.move_to_end(path)
         while next(iter(self._tombstones.values())) < now - _TOMBSTONE_TTL:
             self._tombstones.popitem(last=False)
 
 
-def _list_files(folder: Path) -> Iterator[RepoFile]:
-    with suppress(FileNotFoundError), os.scandir(folder) as entries:
+def _list_files(directory: Path) -> Iterator[RepoFile]:
+    with suppress(FileNotFoundError), os.scandir(directory) as entries:
         for entry in entries:
             if entry.is_dir(follow_symlinks=False):
                 yield from _list_files(Path(entry.path))
@@ -174,22 +176,22 @@ def _list_files(folder: Path) -> Iterator[RepoFile]:
 
 async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> str:
     """Write the chunks to `path` and return their SHA-256. Raises Unavailable unless exactly `size` bytes arrive."""
-    found, file = hashlib.sha256(), os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    digest, fd = hashlib.sha256(), os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
 
     def write(chunk: bytes) -> None:
-        write_all(file, chunk)
-        found.update(chunk)
+        write_all(fd, chunk)
+        digest.update(chunk)
 
     try:
         async for chunk in chunks:
             await run_in_thread_shielded(write, chunk)
             size -= len(chunk)
-        await run_in_thread_shielded(os.fdatasync, file)
+        await run_in_thread_shielded(os.fdatasync, fd)
     finally:
-        os.close(file)
+        os.close(fd)
     if size:
         raise Unavailable("the connection broke off")
-    return found.hexdigest()
+    return digest.hexdigest()
 
 
 def _file_path(repository: Path, file: str) -> Path:
@@ -197,20 +199,20 @@ def _file_path(repository: Path, file: str) -> Path:
     return repository / kind / name[:2] / name if kind == "data" else repository / file
 
 
-def _commit_upload(aside: Path, repository: Path, file: str) -> None:
+def _commit_upload(temp: Path, repository: Path, file: str) -> None:
     """Link the upload into the repository. Raises Forbidden if a different repository already exists there."""
-    place = _file_path(repository, file)
+    path = _file_path(repository, file)
     if file == CONFIG:
         for kind in RESTIC_FILE_TYPES[1:]:
             (repository / kind).mkdir(parents=True, exist_ok=True, mode=0o700)
-    elif not place.parent.exists():
-        place.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        sync_directory(place.parents[1])
+    elif not path.parent.exists():
+        path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        sync_directory(path.parents[1])
     try:
-        os.link(aside, place)
+        os.link(temp, path)
     except FileExistsError:
-        if place.read_bytes() != aside.read_bytes():
+        if path.read_bytes() != temp.read_bytes():
             raise Forbidden(
                 f"another repository is at {repository}: remove that folder, or choose another name"
             ) from None
-    sync_directory(place.parent)
+    sync_directory(path.parent)

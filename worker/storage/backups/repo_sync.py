@@ -69,23 +69,27 @@ class RepoSync:
     async def run(self) -> None:
         while True:
             self._repo_store.sync_needed.clear()
-            own = [one for one in self._targets.values() if self._node_id() in (place.node_id for place in one.places)]
-            self._failures = {one.name: self._failures[one.name] for one in own if one.name in self._failures}
-            pauses = [await self._maintain_repository(target) for target in own]
-            if await wait_event(min(pauses, default=None), self._repo_store.sync_needed):
+            hosted = [
+                item for item in self._targets.values() if self._node_id() in (node.node_id for node in item.places)
+            ]
+            self._failures = {item.name: self._failures[item.name] for item in hosted if item.name in self._failures}
+            delays = [await self._maintain_repository(target) for target in hosted]
+            if await wait_event(min(delays, default=None), self._repo_store.sync_needed):
                 await asyncio.sleep(LOCK_RELEASE_DELAY)
 
     async def _maintain_repository(self, target: Target) -> float:
         """Sync one repository and apply retention. Return the seconds until the next run."""
-        remotes = [RepoClient(self._peers, place, target.name) for place in target.places]
-        rank = next((at for at, place in enumerate(target.places) if place.node_id == self._node_id()), len(remotes))
+        remotes = [RepoClient(self._peers, node, target.name) for node in target.places]
+        rank = next(
+            (index for index, node in enumerate(target.places) if node.node_id == self._node_id()), len(remotes)
+        )
         try:
             async with self._peers.use():
-                there = [await _is_reachable(remote) for remote in remotes] if rank else []
-                if any(there[:rank]):
+                reachable = [await _is_reachable(remote) for remote in remotes] if rank else []
+                if any(reachable[:rank]):
                     self._failures.pop(target.name, None)
                     # the node in charge may fail before the missing one returns
-                    return SYNC_INTERVAL if all(there) else RETRY_DELAY
+                    return SYNC_INTERVAL if all(reachable) else RETRY_DELAY
                 snapshots = await sync_repositories(remotes)
             if not rank:
                 await self._apply_retention(target, snapshots)
@@ -114,12 +118,12 @@ class RepoSync:
         self._last_retention[target.name] = _RetentionInputs(snapshots, target.keep)
 
     def findings(self) -> Iterator[Finding]:
-        for name, (times, why) in sorted(self._failures.items()):
-            if times >= _WARNING_THRESHOLD:
+        for name, (count, error) in sorted(self._failures.items()):
+            if count >= _WARNING_THRESHOLD:
                 yield Finding(
                     level=WARNING,
                     topic="backups",
-                    text=f"backups at target {name} are not on all of its nodes, or old ones stay: {why}",
+                    text=f"backups at target {name} are not on all of its nodes, or old ones stay: {error}",
                     next=f"start the node, free space on it, or check the target by `shoal volume check {name}`",
                 )
 
@@ -132,26 +136,26 @@ async def sync_repositories(remotes: Sequence[RepoClient]) -> frozenset[str]:
     Files are listed in reverse dependency order, so the listing includes everything that a listed snapshot needs.
     """
     failed: dict[RepoClient, Exception] = {}
-    held: dict[RepoClient, dict[str, bytes]] = {}
+    listings: dict[RepoClient, dict[str, bytes]] = {}
     for remote in remotes:
         try:
-            held[remote] = await _list_files(remote)
+            listings[remote] = await _list_files(remote)
         except REPO_ERRORS as error:
             failed[remote] = error
-    if len({has[CONFIG] for has in held.values() if CONFIG in has}) > 1:
+    if len({listing[CONFIG] for listing in listings.values() if CONFIG in listing}) > 1:
         raise Unavailable("nodes keep different repositories: remove the folder of the one that is not wanted")
-    for remote, has in held.items():
+    for remote, listing in listings.items():
         try:
             for kind in (CONFIG, *_SYNCED_FILE_TYPES):
-                for other, files in held.items():
-                    for file in [file for file in files if file.startswith(kind) and file not in has]:
-                        await _copy_file(other, remote, file)
-                        has[file] = files[file]
+                for source, files in listings.items():
+                    for file in [file for file in files if file.startswith(kind) and file not in listing]:
+                        await _copy_file(source, remote, file)
+                        listing[file] = files[file]
         except REPO_ERRORS as error:
             failed[remote] = error
     if failed:
         raise Unavailable(describe_node_errors(failed))
-    return frozenset(file for files in held.values() for file in files if file.startswith(SNAPSHOTS))
+    return frozenset(file for files in listings.values() for file in files if file.startswith(SNAPSHOTS))
 
 
 async def _is_reachable(remote: RepoClient) -> bool:
@@ -164,14 +168,14 @@ async def _is_reachable(remote: RepoClient) -> bool:
 
 async def _list_files(remote: RepoClient) -> dict[str, bytes]:
     """Return the node's files. Values are empty except for the config, the only file whose name does not identify its content."""
-    found = {f"{kind}/{one.name}": b"" for kind in reversed(_SYNCED_FILE_TYPES) for one in await remote.list(kind)}
+    files = {f"{kind}/{file.name}": b"" for kind in reversed(_SYNCED_FILE_TYPES) for file in await remote.list(kind)}
     try:
-        async with remote.open("GET", CONFIG) as answer:
-            return {CONFIG: await answer.read(), **found}
+        async with remote.open("GET", CONFIG) as response:
+            return {CONFIG: await response.read(), **files}
     except NotFound:
-        return found
+        return files
 
 
-async def _copy_file(one: RepoClient, other: RepoClient, file: str) -> None:
-    async with one.open("GET", file) as answer:
-        await other.put(file, int(answer.headers["Content-Length"]), answer.content.iter_any())
+async def _copy_file(source: RepoClient, dest: RepoClient, file: str) -> None:
+    async with source.open("GET", file) as response:
+        await dest.put(file, int(response.headers["Content-Length"]), response.content.iter_any())

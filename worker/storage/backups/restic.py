@@ -50,8 +50,7 @@ _ERROR_PREFIX = re.compile(r"^(Fatal: |Error: )+")
 
 
 class Restic:
-    """Runs restic on one repository, with `machine` as the host name.
-
+    """Runs restic on one repository, with `hostname` as its host name.
     `peers` is needed for cluster-hosted repositories. `failed_nodes` holds the errors of the hosting nodes that missed writes in
     the last run.
     """
@@ -91,7 +90,7 @@ class Restic:
         require_tools("restic")
         ensure_private_dir(self._cache_dir)
         ensure_private_dir(self._chroot_dir)
-        inside = [
+        wrapper = [
             sys.executable,
             "-m",
             "worker.storage.backups.inside",
@@ -99,24 +98,26 @@ class Restic:
             self._hostname,
             str(self._chroot_dir),
         ]
-        command = [*inside, name, str(folder or ""), "restic", *arguments]
-        road = (
+        command = [*wrapper, name, str(folder or ""), "restic", *arguments]
+        proxy = (
             ResticProxy(self._peers, self._target)
             if self._peers and self._target.repository.startswith(NODES_PREFIX)
             else None
         )
-        async with road.serve() if road else nullcontext(self._target.repository) as address:
+        async with proxy.serve() if proxy else nullcontext(self._target.repository) as address:
             with create_stderr_file() as file:
                 async with spawn_process(*command, env=self._environment(address), complaints=file.fileno()) as process:
-                    if road:
-                        road.stop_restic = partial(interrupt_process, process)
+                    if proxy:
+                        proxy.stop_restic = partial(interrupt_process, process)
                     assert process.stdout is not None
                     async for line in process.stdout:
                         yield line.rstrip(b"\n")
                     code = await process.wait()
-                self.failed_nodes = road.failed_nodes if road else {}
+                self.failed_nodes = proxy.failed_nodes if proxy else {}
                 if code:
-                    raise (road and road.failure) or translate_restic_error(code, read_stderr_tail(file), self.location)
+                    raise (proxy and proxy.failure) or translate_restic_error(
+                        code, read_stderr_tail(file), self.location
+                    )
 
     async def run(self, *arguments: str) -> bytes:
         return b"\n".join([line async for line in self.stream_lines(*arguments)])
@@ -139,12 +140,12 @@ class Restic:
         }
 
 
-def translate_restic_error(code: int, complaint: str, place: str) -> ShoalError:
+def translate_restic_error(code: int, stderr: str, location: str) -> ShoalError:
     """Convert restic's exit code and stderr into a user-facing error."""
-    said = " ".join(
-        _ERROR_PREFIX.sub("", line) for line in complaint.partition("\nIs there a")[0].splitlines() if line.strip()
+    detail = " ".join(
+        _ERROR_PREFIX.sub("", line) for line in stderr.partition("\nIs there a")[0].splitlines() if line.strip()
     )
-    for words, number, kind, sentence in _KNOWN_ERRORS:
-        if code == number or words in complaint.lower():
-            return kind(sentence.format(place=place, said=said))
-    return ShoalError(f"restic failed at {place} with exit code {code}: {said}")
+    for pattern, exit_code, kind, template in _KNOWN_ERRORS:
+        if code == exit_code or pattern in stderr.lower():
+            return kind(template.format(place=location, said=detail))
+    return ShoalError(f"restic failed at {location} with exit code {code}: {detail}")

@@ -41,7 +41,7 @@ class ResticProxy:
         self.failure: ShoalError | None = None
         self.stop_restic: Callable[[], None] = lambda: None
         self._peers = peers
-        self._remotes = [RepoClient(peers, place, target.name) for place in target.places]
+        self._remotes = [RepoClient(peers, node, target.name) for node in target.places]
         self._lock_files: set[tuple[RepoClient, str]] = set()  # lock files that this run created, per node
         self._password = secrets.token_urlsafe(24)
 
@@ -59,9 +59,9 @@ class ResticProxy:
         async with self._peers.use():
             await runner.setup()
             try:
-                at = http.listen_tcp("127.0.0.1", 0)
-                await web.SockSite(runner, at).start()
-                yield f"rest:http://{_USER}:{self._password}@127.0.0.1:{at.getsockname()[1]}/"
+                listener = http.listen_tcp("127.0.0.1", 0)
+                await web.SockSite(runner, listener).start()
+                yield f"rest:http://{_USER}:{self._password}@127.0.0.1:{listener.getsockname()[1]}/"
             finally:
                 await http.shutdown_server(runner)
                 for remote, file in self._lock_files:  # left over if restic was killed or a node was excluded
@@ -71,15 +71,15 @@ class ResticProxy:
     @web.middleware
     async def _authenticate(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
         """Require this run's password, because other local users can also reach the loopback interface."""
-        wanted = b"Basic " + b64encode(f"{_USER}:{self._password}".encode())
-        if not hmac.compare_digest(request.headers.get("Authorization", "").encode(), wanted):
+        expected = b"Basic " + b64encode(f"{_USER}:{self._password}".encode())
+        if not hmac.compare_digest(request.headers.get("Authorization", "").encode(), expected):
             raise Unauthorized("this address is for one run of restic")
         return await handler(request)
 
     def _require_available_nodes(self) -> list[RepoClient]:
         """Return the nodes that have not failed. If none is left, abort the run with the type of the last error."""
-        found = [remote for remote in self._remotes if remote not in self.failed_nodes]
-        if not found:
+        available = [remote for remote in self._remotes if remote not in self.failed_nodes]
+        if not available:
             last = [*self.failed_nodes.values()][-1:]
             kind = type(last[0]) if last and isinstance(last[0], ShoalError) else Unavailable
             raise self._abort(
@@ -87,7 +87,7 @@ class ResticProxy:
                     f"no node can keep backups: {describe_node_errors(self.failed_nodes) or 'all of them have left the cluster'}"
                 )
             )
-        return found
+        return available
 
     def _exclude_node(self, remote: RepoClient, error: Exception) -> None:
         self.failed_nodes.setdefault(remote, error)
@@ -100,32 +100,32 @@ class ResticProxy:
 
     async def _handle_list(self, request: web.Request) -> web.Response:
         """List the union of the files on all available nodes."""
-        found: dict[str, int] = {}
+        sizes: dict[str, int] = {}
         for remote in self._require_available_nodes():
             try:
-                found |= {one.name: one.size for one in await remote.list(request.match_info["kind"])}
+                sizes |= {file.name: file.size for file in await remote.list(request.match_info["kind"])}
             except REPO_ERRORS as error:
                 self._exclude_node(remote, error)
         self._require_available_nodes()
-        answer = http.json_response([{"name": name, "size": size} for name, size in found.items()])
-        answer.content_type = _REST_V2_CONTENT_TYPE
-        return answer
+        response = http.json_response([{"name": name, "size": size} for name, size in sizes.items()])
+        response.content_type = _REST_V2_CONTENT_TYPE
+        return response
 
     async def _handle_download(self, request: web.Request) -> web.StreamResponse:
         async with AsyncExitStack() as stack:
-            remote, answer = await self._open_on_any_node(request, stack)
-            headers = {name: answer.headers[name] for name in _FORWARDED_HEADERS if name in answer.headers}
-            response = web.StreamResponse(status=answer.status, headers=headers)
+            remote, upstream = await self._open_on_any_node(request, stack)
+            headers = {name: upstream.headers[name] for name in _FORWARDED_HEADERS if name in upstream.headers}
+            response = web.StreamResponse(status=upstream.status, headers=headers)
             await response.prepare(request)
-            while chunk := await self._read_chunk(remote, answer):
+            while chunk := await self._read_chunk(remote, upstream):
                 await response.write(chunk)
             await response.write_eof()
             return response
 
-    async def _read_chunk(self, remote: RepoClient, answer: aiohttp.ClientResponse) -> bytes:
+    async def _read_chunk(self, remote: RepoClient, response: aiohttp.ClientResponse) -> bytes:
         """Read the next chunk. If the node fails, restic retries the truncated request and another node serves it."""
         try:
-            return await answer.content.readany()
+            return await response.content.readany()
         except REPO_ERRORS as error:
             self._exclude_node(remote, error)
             raise Unavailable(
@@ -159,30 +159,30 @@ class ResticProxy:
     async def _handle_upload(self, request: web.Request) -> web.Response:
         """Upload the file to all available nodes."""
         file, size = request.match_info["file"], request.content_length or 0
-        branches = [(remote, _UploadBuffer()) for remote in self._require_available_nodes()]
+        uploads = [(remote, _UploadBuffer()) for remote in self._require_available_nodes()]
         try:
             async with asyncio.TaskGroup() as group:
-                for remote, branch in branches:
-                    group.create_task(self._upload_to_node(remote, file, size, branch))
+                for remote, buffer in uploads:
+                    group.create_task(self._upload_to_node(remote, file, size, buffer))
                 async for chunk in request.content.iter_any():
-                    for _, branch in branches:
-                        await branch.add(chunk)
-                for _, branch in branches:
-                    await branch.add(b"")
+                    for _, buffer in uploads:
+                        await buffer.add(chunk)
+                for _, buffer in uploads:
+                    await buffer.add(b"")
         except BaseExceptionGroup as errors:  # restic disconnected
             raise next(leaf_exceptions(errors)) from None
         self._require_available_nodes()
         return http.empty_response(200)
 
-    async def _upload_to_node(self, remote: RepoClient, file: str, size: int, branch: _UploadBuffer) -> None:
+    async def _upload_to_node(self, remote: RepoClient, file: str, size: int, buffer: _UploadBuffer) -> None:
         try:
-            await remote.put(file, size, branch.chunks())
+            await remote.put(file, size, buffer.chunks())
             if file.startswith(LOCKS):
                 self._lock_files.add((remote, file))
         except REPO_ERRORS as error:
             self._exclude_node(remote, error)
         finally:
-            branch.close()
+            buffer.close()
 
     async def _handle_delete(self, request: web.Request) -> web.Response:
         """Delete a file. Except for locks, this requires all nodes to be available, or the file would be copied back later."""
@@ -235,5 +235,5 @@ async def _handle_create(_: web.Request) -> web.Response:
     return http.empty_response(200)
 
 
-def describe_node_errors(behind: Mapping[RepoClient, Exception]) -> str:
-    return "; ".join(f"{remote.node.host} ({describe_request_error(error)})" for remote, error in behind.items())
+def describe_node_errors(errors: Mapping[RepoClient, Exception]) -> str:
+    return "; ".join(f"{remote.node.host} ({describe_request_error(error)})" for remote, error in errors.items())

@@ -71,8 +71,8 @@ def _select_expired(group: _ForgetGroup) -> list[str]:
 
 
 async def _list_snapshot_ids(restic: Restic) -> set[str]:
-    found = msgspec.json.decode(await restic.run("snapshots", "--json", "--no-lock"), type=list[_Snapshot] | None)
-    return {one.id for one in found or ()}
+    snapshots = msgspec.json.decode(await restic.run("snapshots", "--json", "--no-lock"), type=list[_Snapshot] | None)
+    return {snapshot.id for snapshot in snapshots or ()}
 
 
 async def prune(restic: Restic) -> None:
@@ -80,18 +80,18 @@ async def prune(restic: Restic) -> None:
     await restic.run("prune")
 
 
-async def retry_while_locked(work: Callable[[], Awaitable[None]]) -> None:
-    """Run `work`, retrying while the repository is locked. Raises Conflict when the retries are exhausted."""
+async def retry_while_locked(operation: Callable[[], Awaitable[None]]) -> None:
+    """Run `operation`, retrying while the repository is locked. Raises Conflict when the retries are exhausted."""
     for _ in range(MAX_LOCK_RETRIES):
         try:
-            await work()
+            await operation()
             return
         except Conflict:
             await asyncio.sleep(LOCK_RETRY_DELAY)
-    await work()
+    await operation()
 
 
-def elect_pruner(found: Collection[NodeSnapshot], now: datetime | None = None) -> str:
+def elect_pruner(snapshots: Collection[NodeSnapshot], now: datetime | None = None) -> str:
     """Return the lowest ID among the nodes with recent backups. All nodes agree on it, and an inactive node is eventually replaced."""
     since = (now or datetime.now(UTC)) - PRUNER_ACTIVITY_WINDOW
-    return min((one.node for one in found if one.time >= since), default="")
+    return min((snapshot.node for snapshot in snapshots if snapshot.time >= since), default="")

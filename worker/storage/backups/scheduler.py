@@ -64,10 +64,10 @@ class BackupScheduler:
         self._last_maintenance_times: dict[str, float] = {}  # by target, since the daemon started
         self._assignments_changed = asyncio.Event()
 
-    def set_desired(self, homes: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
+    def set_desired(self, placements: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
         """Apply this node's assignments: placements by ID and targets by name."""
-        if homes is not self._placements or targets is not self._targets:
-            self._placements, self._targets = homes, targets
+        if placements is not self._placements or targets is not self._targets:
+            self._placements, self._targets = placements, targets
             self.backups.targets.assigned = {
                 name: target for name, target in targets.items() if target.key or not target.places
             }
@@ -76,24 +76,24 @@ class BackupScheduler:
 
     def active_plans(self) -> dict[str, ActivePlan]:
         """Return, by volume name, the plans of the volumes for which this node is the primary and holds current data."""
-        here, own = self._get_volume_epochs(), self._node_id()
-        found = {}
-        for home in self._placements.values():
-            plan, name = home.spec.backup, home.spec.name
-            if plan and home.node_id == own and not home.closed and here.get(name) == home.number:
-                found[name] = ActivePlan(plan, self._ensure_status(name, plan))
-        return found
+        epochs, local_id = self._get_volume_epochs(), self._node_id()
+        plans = {}
+        for placement in self._placements.values():
+            plan, name = placement.spec.backup, placement.spec.name
+            if plan and placement.node_id == local_id and not placement.closed and epochs.get(name) == placement.number:
+                plans[name] = ActivePlan(plan, self._ensure_status(name, plan))
+        return plans
 
     def _ensure_status(self, name: str, plan: BackupPlan) -> BackupStatus:
-        saved = self._statuses.get(name)
-        if saved is None or saved.target != plan.to:
-            saved = self._statuses[name] = BackupStatus(target=plan.to, since=self._clock())
-        return saved
+        status = self._statuses.get(name)
+        if status is None or status.target != plan.to:
+            status = self._statuses[name] = BackupStatus(target=plan.to, since=self._clock())
+        return status
 
     async def run(self) -> None:
         while True:
             self._assignments_changed.clear()
-            times = {name: next_backup_time(plan, name, saved) for name, (plan, saved) in self.active_plans().items()}
+            times = {name: next_backup_time(plan, name, status) for name, (plan, status) in self.active_plans().items()}
             name = min(times, key=times.__getitem__, default="")
             if name and times[name] <= self._clock():
                 await self._run_plan(name)
@@ -103,27 +103,27 @@ class BackupScheduler:
 
     async def _run_plan(self, name: str) -> None:
         plan, before = self.active_plans()[name]
-        began = self._clock()
+        started = self._clock()
         try:
             if not (before.began or before.tried) and (last := await self._fetch_last_backup_time(name, plan)):
                 await self._record_status(name, replace(before, began=last))
                 return
-            after = await self._back_up(name, plan, replace(before, tried=began))
+            after = await self._back_up(name, plan, replace(before, tried=started))
         except _BACKUP_ERRORS as error:
             log.warning("volume was not saved", volume=name, target=plan.to, error=str(error))
             await self._record_status(
-                name, replace(before, tried=began, failures=before.failures + 1, trouble=str(error))
+                name, replace(before, tried=started, failures=before.failures + 1, trouble=str(error))
             )
             return
         await self._record_status(name, after)
-        if trouble := await self._apply_retention(name, plan):
-            await self._record_status(name, replace(after, trouble=trouble))
+        if problem := await self._apply_retention(name, plan):
+            await self._record_status(name, replace(after, trouble=problem))
 
     async def _fetch_last_backup_time(self, name: str, plan: BackupPlan) -> float:
         """Return the time of the volume's last scheduled backup on any node, or 0 if there is none."""
         await self.backups.ensure_repository(self._resolve_target(plan))
-        found = await self.backups.list_snapshots(plan.to, name)
-        return max((one.time.timestamp() for one in found if self.backups.cluster_tag in one.tags), default=0.0)
+        snapshots = await self.backups.list_snapshots(plan.to, name)
+        return max((item.time.timestamp() for item in snapshots if self.backups.cluster_tag in item.tags), default=0.0)
 
     async def _back_up(self, name: str, plan: BackupPlan, before: BackupStatus) -> BackupStatus:
         self._resolve_target(plan)
@@ -167,9 +167,9 @@ class BackupScheduler:
             return "" if isinstance(error, Conflict) else f"old backups stay: {error}"
         return ""
 
-    async def _record_status(self, name: str, saved: BackupStatus) -> None:
+    async def _record_status(self, name: str, status: BackupStatus) -> None:
         """Record a volume's backup status. Write errors are only logged, so that a full disk does not stop backups."""
-        self._statuses = {known: self._statuses[known] for known in self.active_plans()} | {name: saved}
+        self._statuses = {volume: self._statuses[volume] for volume in self.active_plans()} | {name: status}
         self.on_change()
         try:
             await asyncio.to_thread(_save_statuses, self._file, self._statuses)
@@ -184,6 +184,6 @@ def _load_statuses(file: Path) -> dict[str, BackupStatus]:
     return {}
 
 
-def _save_statuses(file: Path, saved: Mapping[str, BackupStatus]) -> None:
+def _save_statuses(file: Path, statuses: Mapping[str, BackupStatus]) -> None:
     ensure_private_dir(file.parent)
-    write_file(file, msgspec.json.encode(saved))
+    write_file(file, msgspec.json.encode(statuses))

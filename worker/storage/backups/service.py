@@ -26,23 +26,23 @@ class BackupService:
         def node() -> str:
             return membership.node_id
 
-        folder, peers = engine.settings.root / "backups", engine.sharing.peers
+        directory, peers = engine.settings.root / "backups", engine.sharing.peers
         self.backups = BackupOperations(engine, node, lambda: membership.identity.cluster_id or node())
         self._replica_backups = ReplicaBackups(self.backups, copies, peers)
         self.backups.back_up_from_replica = self._replica_backups.back_up
         self.backups.backup_hooks = copies.backup_hooks
-        self.scheduler = BackupScheduler(self.backups, folder, node, engine.volumes.epochs)
+        self.scheduler = BackupScheduler(self.backups, directory, node, engine.volumes.epochs)
         self.scheduler.on_change = self.backups.on_change = copies.changed.set
-        self._repo_store = RepoStore(folder, node)
+        self._repo_store = RepoStore(directory, node)
         self._repo_sync = RepoSync(self.backups, self._repo_store, peers, node)
 
     def routes(self) -> Sequence[PeerRoute]:
         """Return the routes to serve on the peer port."""
         return [*self._repo_store.routes(), self._replica_backups.route()]
 
-    def set_desired(self, homes: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
+    def set_desired(self, placements: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
         """Apply this node's assignments: placements by ID and targets by name."""
-        self.scheduler.set_desired(homes, targets)
+        self.scheduler.set_desired(placements, targets)
         self._repo_sync.set_desired(targets)
 
     def states(self) -> Mapping[str, VolumeState]:

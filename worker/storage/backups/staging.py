@@ -43,74 +43,72 @@ class StagingCopy(NamedTuple):
 
 
 @asynccontextmanager
-async def stage_volume(engine: Engine, name: str, prepared: BackupHooks) -> AsyncIterator[StagingCopy]:
+async def stage_volume(engine: Engine, name: str, hooks: BackupHooks) -> AsyncIterator[StagingCopy]:
     """Yield a temporary copy of the volume, stored next to the volumes. Raises NotFound, Unavailable or NoSpace."""
     user = f"backup-{hex_id()[:12]}"
     source = await engine.volumes.acquire(name, user)
-    folder = source.parents[1] / f".{user}"  # leftovers are removed at daemon startup
+    directory = source.parents[1] / f".{user}"  # leftovers are removed at daemon startup
     try:
-        folder.mkdir(mode=0o700)
-        yield await _make_staging_copy(engine, name, source, folder / "data", prepared)
+        directory.mkdir(mode=0o700)
+        yield await _make_staging_copy(engine, name, source, directory / "data", hooks)
     finally:
         await engine.volumes.release(name, user)
-        await remove_tree(folder)
+        await remove_tree(directory)
 
 
-async def _make_staging_copy(
-    engine: Engine, name: str, source: Path, folder: Path, prepared: BackupHooks
-) -> StagingCopy:
-    folder.mkdir()
-    cloned = await asyncio.to_thread(_can_reflink, source, folder)
+async def _make_staging_copy(engine: Engine, name: str, source: Path, dest: Path, hooks: BackupHooks) -> StagingCopy:
+    dest.mkdir()
+    cloned = await asyncio.to_thread(_can_reflink, source, dest)
     since = time.time() - _TIMESTAMP_SLACK
     if not cloned:
         await asyncio.to_thread(_sync_filesystem, source)
-        await run_command(*_RSYNC_COMMAND, f"{source}/", f"{folder}/", fine=_LIVE_COPY_EXIT_CODES)
-    async with prepared(name) as pause, quiesced(engine, name) if pause else nullcontext(()) as writers:
-        began = time.monotonic()
+        await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", fine=_LIVE_COPY_EXIT_CODES)
+    async with hooks(name) as pause, quiesced(engine, name) if pause else nullcontext(()) as writers:
+        started = time.monotonic()
         await asyncio.to_thread(_sync_filesystem, source)
         if cloned:
-            await run_command("cp", "-a", "--reflink=auto", f"{source}/.", f"{folder}/")
+            await run_command("cp", "-a", "--reflink=auto", f"{source}/.", f"{dest}/")
         else:
-            await _copy_changes(source, folder, since, fine=(0,) if pause else _LIVE_COPY_EXIT_CODES)
-        return StagingCopy(folder, len(writers), time.monotonic() - began)
+            await _copy_changes(source, dest, since, fine=(0,) if pause else _LIVE_COPY_EXIT_CODES)
+        return StagingCopy(dest, len(writers), time.monotonic() - started)
 
 
-async def _copy_changes(source: Path, folder: Path, since: float, fine: tuple[int, ...] = (0,)) -> None:
+async def _copy_changes(source: Path, dest: Path, since: float, fine: tuple[int, ...] = (0,)) -> None:
     if await asyncio.to_thread(filesystem_type, source) in ("tmpfs", "ramfs"):
-        await run_command(*_RSYNC_COMMAND, "--checksum", f"{source}/", f"{folder}/", fine=fine)
+        await run_command(*_RSYNC_COMMAND, "--checksum", f"{source}/", f"{dest}/", fine=fine)
         return
     changed = await run_command(
         "find", str(source), "-ignore_readdir_race", "-type", "f", "-newerct", f"@{since:.3f}", "-printf", r"%P\0"
     )
-    await asyncio.to_thread(_reset_mtimes, folder, changed.split(b"\0")[:-1])
-    await run_command(*_RSYNC_COMMAND, f"{source}/", f"{folder}/", fine=fine)
+    await asyncio.to_thread(_reset_mtimes, dest, changed.split(b"\0")[:-1])
+    await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", fine=fine)
 
 
-def _reset_mtimes(folder: Path, names: list[bytes]) -> None:
-    """Reset the files' mtimes so that rsync copies them again. Symlinks created by containers cannot escape `folder`."""
-    with _open_directory(folder) as top:
+def _reset_mtimes(directory: Path, names: list[bytes]) -> None:
+    """Reset the files' mtimes so that rsync copies them again. Symlinks created by containers cannot escape `directory`."""
+    with _open_directory(directory) as root_fd:
         for name in names:
             with suppress(OSError):  # the file is new, or was not a regular file before
-                file = open_beneath(top, os.fsdecode(name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+                fd = open_beneath(root_fd, os.fsdecode(name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
                 try:
-                    os.utime(file, (0, 0))
+                    os.utime(fd, (0, 0))
                 finally:
-                    os.close(file)
+                    os.close(fd)
 
 
-def _sync_filesystem(folder: Path) -> None:
-    with _open_directory(folder) as descriptor:
+def _sync_filesystem(directory: Path) -> None:
+    with _open_directory(directory) as descriptor:
         syncfs(descriptor)
 
 
-def _can_reflink(source: Path, folder: Path) -> bool:
-    """Return whether files in `source` can be reflinked into `folder`."""
-    return source.stat().st_dev == folder.stat().st_dev and supports_reflink(folder.parent)
+def _can_reflink(source: Path, dest: Path) -> bool:
+    """Return whether files in `source` can be reflinked into `dest`."""
+    return source.stat().st_dev == dest.stat().st_dev and supports_reflink(dest.parent)
 
 
 @contextmanager
-def _open_directory(folder: Path) -> Iterator[int]:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+def _open_directory(directory: Path) -> Iterator[int]:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         yield descriptor
     finally:

@@ -17,56 +17,58 @@ from worker.storage.backups.timing import backup_interval, is_overdue
 _WARNING_THRESHOLD = 3  # consecutive failures; a single one may be a brief network outage
 
 
-def backup_findings(followed: Mapping[str, ActivePlan], now: float) -> Iterator[Finding]:
-    for name, (plan, saved) in sorted(followed.items()):
+def backup_findings(plans: Mapping[str, ActivePlan], now: float) -> Iterator[Finding]:
+    for name, (plan, status) in sorted(plans.items()):
         step = f"`shoal volume backup {name}` tries it now, `shoal volume check {plan.to}` tells more of the target"
-        if is_overdue(plan, saved, now):
+        if is_overdue(plan, status, now):
             text = (
-                f"volume {name} was {_format_last_backup(saved.began)}, "
+                f"volume {name} was {_format_last_backup(status.began)}, "
                 f"though it is to be every {_format_interval(backup_interval(plan))}"
             )
-        elif saved.failures >= _WARNING_THRESHOLD or (saved.trouble and not saved.failures):
+        elif status.failures >= _WARNING_THRESHOLD or (status.trouble and not status.failures):
             text = f"backups of volume {name} to {plan.to} have trouble"
         else:
             continue
-        why = f": {saved.trouble}" if saved.trouble else ""
-        yield Finding(level=WARNING, topic="backups", text=text + why, next=step)
+        detail = f": {status.trouble}" if status.trouble else ""
+        yield Finding(level=WARNING, topic="backups", text=text + detail, next=step)
 
 
-def _format_last_backup(began: float) -> str:
-    return f"last saved on {datetime.fromtimestamp(began, UTC):%Y-%m-%d at %H:%M} UTC" if began else "never saved"
+def _format_last_backup(started: float) -> str:
+    return f"last saved on {datetime.fromtimestamp(started, UTC):%Y-%m-%d at %H:%M} UTC" if started else "never saved"
 
 
 def _format_interval(seconds: float) -> str:
     return f"{seconds / 3600:g} hours" if seconds >= 3600 else f"{seconds / 60:g} minutes"
 
 
-def backup_states(followed: Mapping[str, ActivePlan], running: Mapping[str, BackupProgress]) -> dict[str, VolumeState]:
+def backup_states(plans: Mapping[str, ActivePlan], running: Mapping[str, BackupProgress]) -> dict[str, VolumeState]:
     """Return the backup-related fields of each volume's state, by volume name."""
-    found = {
+    states = {
         name: VolumeState(
-            backed_up=datetime.fromtimestamp(one.saved.began, UTC),
-            trouble=one.saved.trouble and f"backup: {one.saved.trouble}",
+            backed_up=datetime.fromtimestamp(active.saved.began, UTC),
+            trouble=active.saved.trouble and f"backup: {active.saved.trouble}",
         )
-        for name, one in followed.items()
+        for name, active in plans.items()
     }
-    for name, now in running.items():
-        found[name] = replace(found.get(name, VolumeState()), saving=now.since, saved=now.percent)
-    return found
+    for name, progress in running.items():
+        states[name] = replace(states.get(name, VolumeState()), saving=progress.since, saved=progress.percent)
+    return states
 
 
-def backup_metrics(followed: Mapping[str, ActivePlan]) -> MetricsPage:
-    def add_gauge(what: str, words: str, values: Mapping[str, float]) -> None:
-        made.gauges(what, words, "volume", values)
+def backup_metrics(plans: Mapping[str, ActivePlan]) -> MetricsPage:
+    def add_gauge(metric: str, description: str, values: Mapping[str, float]) -> None:
+        page.gauges(metric, description, "volume", values)
 
-    made, saved = MetricsPage("shoal_backup_"), {name: one.saved for name, one in followed.items()}
-    last = {name: one.began or one.since for name, one in saved.items()}
+    page, statuses = MetricsPage("shoal_backup_"), {name: item.saved for name, item in plans.items()}
+    last = {name: item.began or item.since for name, item in statuses.items()}
     add_gauge(
         "last_seconds", "When the last good backup began, Unix time; before the first one, when its plan did", last
     )
-    every = {name: backup_interval(one.plan) for name, one in followed.items()}
-    add_gauge("every_seconds", "Time between two backups, as the plan has it", every)
-    add_gauge("duration_seconds", "How long the last good one took", {name: one.seconds for name, one in saved.items()})
-    add_gauge("size_bytes", "Size of the volume then", {name: one.size for name, one in saved.items()})
-    add_gauge("failures", "Backups that failed since", {name: one.failures for name, one in saved.items()})
-    return made
+    intervals = {name: backup_interval(item.plan) for name, item in plans.items()}
+    add_gauge("every_seconds", "Time between two backups, as the plan has it", intervals)
+    add_gauge(
+        "duration_seconds", "How long the last good one took", {name: item.seconds for name, item in statuses.items()}
+    )
+    add_gauge("size_bytes", "Size of the volume then", {name: item.size for name, item in statuses.items()})
+    add_gauge("failures", "Backups that failed since", {name: item.failures for name, item in statuses.items()})
+    return page

@@ -22,11 +22,9 @@ _NO_SPACE_MESSAGE = "no space left on device"
 
 def require_tools(*names: str) -> None:
     """Raise Unavailable, with installation instructions, if any of these tools is missing."""
-    if lacking := [
-        need for need in requirements.REQUIREMENTS if need.name in names and shutil.which(need.name) is None
-    ]:
-        missing = " and ".join(need.name for need in lacking)
-        command = " ".join(requirements.install_command(lacking))
+    if absent := [tool for tool in requirements.REQUIREMENTS if tool.name in names and shutil.which(tool.name) is None]:
+        missing = " and ".join(tool.name for tool in absent)
+        command = " ".join(requirements.install_command(absent))
         raise Unavailable(
             f"this node lacks {missing}, which backups of volumes need: "
             + (f"run `{command}`" if command else "install what is missing")
@@ -62,9 +60,9 @@ def interrupt_process(process: Process) -> None:
     asyncio.get_running_loop().call_later(_INTERRUPT_TIMEOUT, _send_signal, process, signal.SIGKILL)
 
 
-def _send_signal(process: Process, number: signal.Signals) -> None:
+def _send_signal(process: Process, signum: signal.Signals) -> None:
     with suppress(ProcessLookupError):
-        process.send_signal(number)
+        process.send_signal(signum)
 
 
 async def _terminate(process: Process) -> None:
@@ -88,11 +86,11 @@ async def run_command(*command: str, fine: Collection[int] = (0,)) -> bytes:
             "setpriv", "--pdeathsig", "KILL", *command, env={"LC_ALL": "C"}, complaints=file.fileno()
         ) as process:
             output, _ = await process.communicate()
-        said = read_stderr_tail(file)
+        stderr = read_stderr_tail(file)
     if process.returncode not in fine:
-        if _NO_SPACE_MESSAGE in said.lower():
+        if _NO_SPACE_MESSAGE in stderr.lower():
             raise NoSpace(
                 "the disk has no room for a copy of the volume: a backup needs as much free space as the volume"
             )
-        raise ShoalError(f"{command[0]} failed with exit code {process.returncode}: {said}")
+        raise ShoalError(f"{command[0]} failed with exit code {process.returncode}: {stderr}")
     return output

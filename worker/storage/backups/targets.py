@@ -44,25 +44,25 @@ class TargetStore:
             raise InvalidArgument("no target is given, and no plan says one: name it by --to or --from")
         if text in self.assigned:
             return self.resolve_cluster_target(self.assigned[text])
-        known = self._read()
-        if text in known:
-            return known[text]
+        targets = self._read()
+        if text in targets:
+            return targets[text]
         if "/" not in text and ":" not in text:
             raise NotFound(
                 f"no target is named {text!r}: `shoal volume target ls` shows all. A folder begins with /",
                 ("target", text),
             )
-        return _find_by_repository(known, text) or Target(name=text, repository=validate_local_repository(text))
+        return _find_by_repository(targets, text) or Target(name=text, repository=validate_local_repository(text))
 
     def find_key(self, repository: str) -> str:
         """Return the repository's key if a local target has it, otherwise ""."""
-        before = _find_by_repository(self._read(), repository)
-        return before.key if before else ""
+        existing = _find_by_repository(self._read(), repository)
+        return existing.key if existing else ""
 
     def resolve_cluster_target(self, target: Target) -> Target:
         """Mark a target as a cluster target, and fill in whether this node has seen its repository initialized."""
-        begun = _repository_digest(target.repository) in _read_json(self._initialized_file, set[str], set())
-        return replace(target, begun=begun, shared=True)
+        initialized = _repository_digest(target.repository) in _read_json(self._initialized_file, set[str], set())
+        return replace(target, begun=initialized, shared=True)
 
     def add(self, target: Target) -> Target:
         """Store a local target and return it. Raises Conflict or InvalidArgument.
@@ -71,34 +71,34 @@ class TargetStore:
         """
         validate_target(target)
         validate_local_repository(target.repository)
-        known = self._read()
-        if target.name in known:
+        targets = self._read()
+        if target.name in targets:
             raise Conflict(f"a target named {target.name} is there already: remove it first, or choose another name")
-        before = _find_by_repository(known, target.repository)
-        if before is not None:
-            target = replace(target, key=target.key or before.key, begun=before.begun)
-            if before.name == before.repository:
-                del known[before.name]
-        self._write(known | {target.name: target})
+        existing = _find_by_repository(targets, target.repository)
+        if existing is not None:
+            target = replace(target, key=target.key or existing.key, begun=existing.begun)
+            if existing.name == existing.repository:
+                del targets[existing.name]
+        self._write(targets | {target.name: target})
         return target
 
     def save(self, target: Target) -> None:
         if not target.shared:
             self._write(self._read() | {target.name: target})
         elif target.begun:
-            marks = _read_json(self._initialized_file, set[str], set())
+            digests = _read_json(self._initialized_file, set[str], set())
             ensure_private_dir(self._directory)
             write_file(
-                self._initialized_file, msgspec.json.encode(sorted(marks | {_repository_digest(target.repository)}))
+                self._initialized_file, msgspec.json.encode(sorted(digests | {_repository_digest(target.repository)}))
             )
 
     def remove(self, name: str) -> None:
         """Remove a local target, leaving its repository intact. Raises NotFound."""
-        known = self._read()
-        if name not in known:
+        targets = self._read()
+        if name not in targets:
             raise NotFound(f"no target is named {name!r}: `shoal volume target ls` shows all", ("target", name))
-        del known[name]
-        self._write(known)
+        del targets[name]
+        self._write(targets)
 
     def _read(self) -> dict[str, Target]:
         return _read_json(self._file, dict[str, Target], {})
@@ -115,8 +115,8 @@ def _read_json(file: Path, kind: type[T], default: T) -> T:
         return default
 
 
-def _find_by_repository(known: dict[str, Target], repository: str) -> Target | None:
-    return next((target for target in known.values() if target.repository == repository), None)
+def _find_by_repository(targets: dict[str, Target], repository: str) -> Target | None:
+    return next((target for target in targets.values() if target.repository == repository), None)
 
 
 def _repository_digest(repository: str) -> str:

@@ -33,21 +33,21 @@ class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
     trouble: str = ""
 
 
-def next_backup_time(plan: BackupPlan, name: str, saved: BackupStatus) -> float:
+def next_backup_time(plan: BackupPlan, name: str, status: BackupStatus) -> float:
     """Return when the next backup is due, with exponential backoff after failures.
 
     Backups fall on a fixed grid with a per-volume offset, so volumes are staggered and a restart neither repeats nor skips a
     backup.
     """
-    every = backup_interval(plan)
-    if saved.failures:
-        return saved.tried + backoff_delay(
-            saved.failures - 1, MIN_RETRY_DELAY, max(MIN_RETRY_DELAY, min(MAX_RETRY_DELAY, every / 2))
+    interval = backup_interval(plan)
+    if status.failures:
+        return status.tried + backoff_delay(
+            status.failures - 1, MIN_RETRY_DELAY, max(MIN_RETRY_DELAY, min(MAX_RETRY_DELAY, interval / 2))
         )
-    if not saved.began:
-        return saved.since
-    phase = crc32(name.encode()) % every
-    return phase + every * ceil((saved.began + every / 2 - phase) / every)
+    if not status.began:
+        return status.since
+    phase = crc32(name.encode()) % interval
+    return phase + interval * ceil((status.began + interval / 2 - phase) / interval)
 
 
 def backup_interval(plan: BackupPlan) -> float:
@@ -55,6 +55,6 @@ def backup_interval(plan: BackupPlan) -> float:
     return plan.every / 1e9 or DEFAULT_INTERVAL
 
 
-def is_overdue(plan: BackupPlan, saved: BackupStatus, now: float) -> bool:
+def is_overdue(plan: BackupPlan, status: BackupStatus, now: float) -> bool:
     """Return whether two intervals have passed without a successful backup."""
-    return now - (saved.began or saved.since) > 2 * backup_interval(plan)
+    return now - (status.began or status.since) > 2 * backup_interval(plan)

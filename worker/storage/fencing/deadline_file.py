@@ -35,9 +35,9 @@ class FencingDeadline(NamedTuple):
     freezer: str
 
 
-def encode_deadlines(since: Sequence[float], terms: Sequence[FencingDeadline]) -> bytes:
+def encode_deadlines(since: Sequence[float], deadlines: Sequence[FencingDeadline]) -> bytes:
     """Encode the file. `since` holds each container's lease start in CLOCK_BOOTTIME seconds, or 0 if it has no deadline yet."""
-    return _COUNT.pack(len(since)) + _pack_times(since) + json.dumps(terms).encode()
+    return _COUNT.pack(len(since)) + _pack_times(since) + json.dumps(deadlines).encode()
 
 
 def mark_fenced(pid_file: str | Path) -> None:
@@ -46,26 +46,26 @@ def mark_fenced(pid_file: str | Path) -> None:
         open(os.path.join(os.path.dirname(pid_file), FENCED_MARKER), "wb").close()
 
 
-def write_lease_starts(folder: str | Path, since: Sequence[float]) -> None:
+def write_lease_starts(directory: str | Path, since: Sequence[float]) -> None:
     """Overwrite the lease start times in place. Raises OSError."""
-    file = os.open(os.path.join(folder, DEADLINE_FILE), os.O_WRONLY | os.O_CLOEXEC)
+    fd = os.open(os.path.join(directory, DEADLINE_FILE), os.O_WRONLY | os.O_CLOEXEC)
     try:
-        os.pwrite(file, _pack_times(since), _COUNT.size)
+        os.pwrite(fd, _pack_times(since), _COUNT.size)
     finally:
-        os.close(file)
+        os.close(fd)
 
 
-def read_deadlines(folder: str | Path) -> list[tuple[float, FencingDeadline]]:
+def read_deadlines(directory: str | Path) -> list[tuple[float, FencingDeadline]]:
     """Return (lease start, deadline) pairs, or an empty list if the file is missing or incomplete."""
     try:
-        with open(os.path.join(folder, DEADLINE_FILE), "rb") as file:
+        with open(os.path.join(directory, DEADLINE_FILE), "rb") as file:
             data = file.read()
         (count,) = _COUNT.unpack_from(data)
         since = struct.unpack_from(f"<{count}d", data, _COUNT.size)
-        terms = json.loads(data[_COUNT.size + 8 * count :])
+        rows = json.loads(data[_COUNT.size + 8 * count :])
         return [
-            (moment, FencingDeadline(*term[: len(FencingDeadline._fields)]))
-            for moment, term in zip(since, terms, strict=True)
+            (start, FencingDeadline(*row[: len(FencingDeadline._fields)]))
+            for start, row in zip(since, rows, strict=True)
         ]
     except (OSError, ValueError, TypeError, struct.error):
         return []

@@ -14,19 +14,21 @@ from common.model import SECOND, VolumeHome
 SAFETY_MARGIN = 5.0  # seconds between fencing and the earliest failover
 
 
-def select_leased_volumes(homes: Mapping[str, VolumeHome], node_id: str) -> dict[str, VolumeHome]:
+def select_leased_volumes(placements: Mapping[str, VolumeHome], node_id: str) -> dict[str, VolumeHome]:
     """Return the volumes that could fail over: those that have replicas and whose primary is `node_id`."""
-    return {name: home for name, home in homes.items() if home.node_id == node_id and home.copies}
+    return {
+        name: placement for name, placement in placements.items() if placement.node_id == node_id and placement.copies
+    }
 
 
-def lease_duration(homes: Iterable[VolumeHome]) -> float:
+def lease_duration(placements: Iterable[VolumeHome]) -> float:
     """Return how many seconds a task that uses all these volumes may run after the last acknowledged heartbeat."""
-    return min(home.spec.after / SECOND for home in homes) - SAFETY_MARGIN
+    return min(placement.spec.after / SECOND for placement in placements) - SAFETY_MARGIN
 
 
-def stop_signal_delay(span: float, grace: float) -> float:
+def stop_signal_delay(duration: float, grace: float) -> float:
     """Return how many seconds into the lease the stop signal is due. The grace period is capped at half of the lease."""
-    return span - min(grace if grace >= 0 else span, span / 2)
+    return duration - min(grace if grace >= 0 else duration, duration / 2)
 
 
 class LeaseClock:
@@ -40,11 +42,11 @@ class LeaseClock:
         self.last_acked_heartbeat = managers
         self._promise_times: dict[tuple[str, int], float] = {}  # by volume name and epoch
 
-    def record_promises(self, home: VolumeHome, asked: float) -> None:
-        self._promise_times[home.spec.name, home.number] = asked
+    def record_promises(self, placement: VolumeHome, sent_at: float) -> None:
+        self._promise_times[placement.spec.name, placement.number] = sent_at
 
-    def lease_start(self, homes: Iterable[VolumeHome]) -> float:
+    def lease_start(self, placements: Iterable[VolumeHome]) -> float:
         return min(
-            max(self.last_acked_heartbeat, self._promise_times.get((home.spec.name, home.number), 0.0))
-            for home in homes
+            max(self.last_acked_heartbeat, self._promise_times.get((placement.spec.name, placement.number), 0.0))
+            for placement in placements
         )

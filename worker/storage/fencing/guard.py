@@ -25,8 +25,7 @@ _TFD_TIMER_ABSTIME = 1  # flag for timerfd_settime
 
 class FencingWatchdog:
     """Decides which containers to stop or kill.
-
-    `stop` sends the stop signal; `end` kills all processes and returns whether any existed.
+    `stop` sends the stop signal; `kill` kills all processes and returns whether any existed.
     """
 
     def __init__(self, stop: Callable[[FencingDeadline], None], end: Callable[[FencingDeadline], bool]) -> None:
@@ -34,69 +33,70 @@ class FencingWatchdog:
         self._kill_container = end
         self._signaled: dict[str, float] = {}  # lease start for which each cgroup was signaled
 
-    def enforce_deadlines(self, terms: Sequence[tuple[float, FencingDeadline]], now: float) -> float:
+    def enforce_deadlines(self, deadlines: Sequence[tuple[float, FencingDeadline]], now: float) -> float:
         """Enforce the deadlines that have passed. Return the time of the next check, or infinity if none is needed."""
-        moments = [float("inf")]
-        for since, term in terms:
+        wakeups = [float("inf")]
+        for since, deadline in deadlines:
             if not since:
                 continue
-            if now >= since + term.end:
-                if self._kill_container(term):
-                    moments.append(now + KILL_RECHECK_INTERVAL)
+            if now >= since + deadline.end:
+                if self._kill_container(deadline):
+                    wakeups.append(now + KILL_RECHECK_INTERVAL)
                 continue
-            if now < since + term.stop:
-                moments.append(since + term.stop)
+            if now < since + deadline.stop:
+                wakeups.append(since + deadline.stop)
                 continue
-            if self._signaled.get(term.group) != since:
-                self._signaled[term.group] = since
-                self._send_stop_signal(term)
-            moments.append(since + term.end)
-        return min(moments)
+            if self._signaled.get(deadline.group) != since:
+                self._signaled[deadline.group] = since
+                self._send_stop_signal(deadline)
+            wakeups.append(since + deadline.end)
+        return min(wakeups)
 
 
-def send_stop_signal(term: FencingDeadline) -> None:
+def send_stop_signal(deadline: FencingDeadline) -> None:
     """Thaw the container and send the stop signal to its init process, if that PID is still in its cgroup."""
     try:
-        with open(term.pid_file) as file:
+        with open(deadline.pid_file) as file:
             pid = int(file.read())
     except (OSError, ValueError):
         return
-    if pid in _cgroup_pids(term.group):
-        mark_fenced(term.pid_file)
-        _try_write(term.freezer, _thaw_value(term))
-        _signal_process(pid, term.signal)
+    if pid in _cgroup_pids(deadline.group):
+        mark_fenced(deadline.pid_file)
+        _try_write(deadline.freezer, _thaw_value(deadline))
+        _signal_process(pid, deadline.signal)
 
 
-def kill_container(term: FencingDeadline) -> bool:
+def kill_container(deadline: FencingDeadline) -> bool:
     """Kill all processes in the cgroup and its descendants, including frozen ones. Return whether there were any."""
-    found = [*_cgroup_pids(term.group)]
-    if found:
-        mark_fenced(term.pid_file)
-        _try_write(os.path.join(term.group, "cgroup.kill"), "1")
-        _try_write(term.freezer, "FROZEN" if _thaw_value(term) == "THAWED" else "0")  # freeze, to prevent forks
-        for pid in _cgroup_pids(term.group):
+    pids = [*_cgroup_pids(deadline.group)]
+    if pids:
+        mark_fenced(deadline.pid_file)
+        _try_write(os.path.join(deadline.group, "cgroup.kill"), "1")
+        # on cgroup v1, freeze to prevent forks
+        _try_write(deadline.freezer, "FROZEN" if _thaw_value(deadline) == "THAWED" else "0")
+        for pid in _cgroup_pids(deadline.group):
             _signal_process(pid, signal.SIGKILL)
-        _try_write(term.freezer, _thaw_value(term))
-    return bool(found)
+        _try_write(deadline.freezer, _thaw_value(deadline))
+    return bool(pids)
 
 
-def _thaw_value(term: FencingDeadline) -> str:
-    return "THAWED" if term.freezer.endswith("freezer.state") else "0"
+def _thaw_value(deadline: FencingDeadline) -> str:
+    return "THAWED" if deadline.freezer.endswith("freezer.state") else "0"
 
 
 def _cgroup_pids(group: str) -> Iterator[int]:
-    for folder, _, _ in os.walk(group):
+    for directory, _, _ in os.walk(group):
         try:
-            with open(os.path.join(folder, "cgroup.procs")) as file:
+            with open(os.path.join(directory, "cgroup.procs")) as file:
                 pids = file.read().split()
         except OSError:
             continue
         yield from map(int, pids)
 
 
-def _signal_process(pid: int, number: int) -> None:
+def _signal_process(pid: int, signum: int) -> None:
     with contextlib.suppress(ProcessLookupError):
-        os.kill(pid, number)
+        os.kill(pid, signum)
 
 
 def _try_write(file: str, text: str) -> None:
@@ -122,33 +122,33 @@ class BootTimeTimer:
         if self.fd < 0:
             raise OSError(ctypes.get_errno(), "timerfd_create")
 
-    def set(self, moment: float) -> None:
-        times = (ctypes.c_long * 4)(0, 0, *divmod(int(moment * 1e9), 10**9))
+    def set(self, when: float) -> None:
+        times = (ctypes.c_long * 4)(0, 0, *divmod(int(when * 1e9), 10**9))
         if self._libc.timerfd_settime(self.fd, _TFD_TIMER_ABSTIME, times, None):
             raise OSError(ctypes.get_errno(), "timerfd_settime")
 
 
 def run(folder: str) -> None:
-    alarm, guard = BootTimeTimer(), FencingWatchdog(send_stop_signal, kill_container)
+    timer, watchdog = BootTimeTimer(), FencingWatchdog(send_stop_signal, kill_container)
     wake = os.open(os.path.join(folder, WAKE_FIFO), os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     poll = select.poll()
-    for file in (alarm.fd, wake):
-        poll.register(file, select.POLLIN)
-    while (moment := guard.enforce_deadlines(read_deadlines(folder), time.clock_gettime(time.CLOCK_BOOTTIME))) != float(
-        "inf"
-    ):
-        alarm.set(moment)
-        for file, _ in poll.poll():
+    for fd in (timer.fd, wake):
+        poll.register(fd, select.POLLIN)
+    while (
+        when := watchdog.enforce_deadlines(read_deadlines(folder), time.clock_gettime(time.CLOCK_BOOTTIME))
+    ) != float("inf"):
+        timer.set(when)
+        for fd, _ in poll.poll():
             with contextlib.suppress(BlockingIOError):
-                os.read(file, 4096)
+                os.read(fd, 4096)
 
 
 def main() -> None:
     if os.fork():
         os._exit(0)  # the daemon waits only for this parent
     os.setsid()
-    for number in (signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)
+    for signum in (signal.SIGINT, signal.SIGHUP):
+        signal.signal(signum, signal.SIG_IGN)
     _try_write("/proc/self/oom_score_adj", "-1000")
     run(sys.argv[1])
 

@@ -66,9 +66,9 @@ class VolumeLease:
             max((since for since, _ in deadline_file.read_deadlines(self._directory) if since <= clock()), default=0.0)
         )
 
-    def set_desired(self, homes: Iterable[VolumeHome]) -> None:
+    def set_desired(self, placements: Iterable[VolumeHome]) -> None:
         """Apply the volume placements from this node's assignments."""
-        self.placements = {home.spec.name: home for home in homes}
+        self.placements = {placement.spec.name: placement for placement in placements}
         before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
         if self.leased_volumes or before:
             self._deadlines_changed.set()
@@ -82,15 +82,15 @@ class VolumeLease:
         """
         return self._clock() if self.leased_volumes or self.lease_clock.last_acked_heartbeat else 0.0
 
-    def record_leader_ack(self, at: float) -> None:
-        """Renew the lease: the leader has acknowledged the heartbeat with timestamp `at`."""
-        if at > self.lease_clock.last_acked_heartbeat:
-            self.lease_clock.last_acked_heartbeat = at
+    def record_leader_ack(self, sent_at: float) -> None:
+        """Renew the lease: the leader has acknowledged the heartbeat with timestamp `sent_at`."""
+        if sent_at > self.lease_clock.last_acked_heartbeat:
+            self.lease_clock.last_acked_heartbeat = sent_at
             self._publish_renewal()
 
-    def record_promises(self, home: VolumeHome, asked: float) -> None:
-        """Renew the volume's lease from `asked`, the send time of a request that all replica nodes granted."""
-        self.lease_clock.record_promises(home, asked)
+    def record_promises(self, placement: VolumeHome, sent_at: float) -> None:
+        """Renew the volume's lease from `sent_at`, the send time of a request that all replica nodes granted."""
+        self.lease_clock.record_promises(placement, sent_at)
         self._publish_renewal()
 
     async def wait_for_first_ack(self) -> None:
@@ -101,10 +101,10 @@ class VolumeLease:
 
     def time_remaining(self, container: Container) -> float | None:
         """Return the seconds until the container's stop signal is due (negative if overdue), or None if it needs no lease."""
-        homes = self._leased_placements(container)
+        placements = self._leased_placements(container)
         return (
-            self.lease_clock.lease_start(homes) + self._build_deadline(container, homes).stop - self._clock()
-            if homes
+            self.lease_clock.lease_start(placements) + self._build_deadline(container, placements).stop - self._clock()
+            if placements
             else None
         )
 
@@ -114,11 +114,11 @@ class VolumeLease:
         Raises Unavailable if its volumes may have failed over, or if the deadline file cannot be written.
         """
         (container.bundle / deadline_file.FENCED_MARKER).unlink(missing_ok=True)
-        if not (homes := self._leased_placements(container)):
+        if not (placements := self._leased_placements(container)):
             return
-        name, until = homes[0].spec.name, self._clock() + LEASE_WAIT_TIMEOUT
-        while (left := self.time_remaining(container)) is None or left <= 0:
-            if left is None:
+        name, until = placements[0].spec.name, self._clock() + LEASE_WAIT_TIMEOUT
+        while (remaining := self.time_remaining(container)) is None or remaining <= 0:
+            if remaining is None:
                 raise Unavailable(
                     f"volume {name} was moved, changed or removed while the task waited to start", ("volume", name)
                 )
@@ -141,8 +141,12 @@ class VolumeLease:
 
     def _is_expired(self, container: Container) -> bool:
         """Return False before the first acknowledgment, when no replica can exist yet (see `wait_for_first_ack`)."""
-        homes = self._leased_placements(container)
-        return bool(homes) and self.lease_clock.lease_start(homes) > 0 and (self.time_remaining(container) or 0) <= 0
+        placements = self._leased_placements(container)
+        return (
+            bool(placements)
+            and self.lease_clock.lease_start(placements) > 0
+            and (self.time_remaining(container) or 0) <= 0
+        )
 
     def fencing_reason(self, container: Container) -> str:
         """Return an explanation if the container was stopped by fencing, otherwise ""."""
@@ -166,13 +170,13 @@ class VolumeLease:
         self._write_deadlines()
         now, pending = (
             self._clock(),
-            [(self.lease_clock.lease_start(homes), term) for homes, term in self._written_deadlines],
+            [(self.lease_clock.lease_start(placements), deadline) for placements, deadline in self._written_deadlines],
         )
-        soonest = min((since + term.stop for since, term in pending if since), default=float("inf"))
-        is_news = soonest < self._watchdog_wake_time or self._watchdog_wake_time < now
+        soonest = min((since + deadline.stop for since, deadline in pending if since), default=float("inf"))
+        wake = soonest < self._watchdog_wake_time or self._watchdog_wake_time < now
         self._watchdog_wake_time = soonest
-        there = self._directory.exists() and _probe_watchdog(self._directory / WAKE_FIFO, is_news)
-        if not there and any(since and now < since + term.end for since, term in pending):
+        running = self._directory.exists() and _probe_watchdog(self._directory / WAKE_FIFO, wake)
+        if not running and any(since and now < since + deadline.end for since, deadline in pending):
             await asyncio.to_thread(
                 start_detached, "worker.storage.fencing.guard", str(self._directory), self._directory / "log"
             )
@@ -181,65 +185,68 @@ class VolumeLease:
 
     def _write_deadlines(self) -> None:
         """Rewrite the deadline file if its tasks have changed. Raises Unavailable on failure."""
-        tasks = [each for each in self._engine.containers.list() if not each.is_finished] if self.leased_volumes else []
-        wanted = [
-            (homes, self._build_deadline(each, homes)) for each in tasks if (homes := self._leased_placements(each))
+        tasks = [task for task in self._engine.containers.list() if not task.is_finished] if self.leased_volumes else []
+        entries = [
+            (placements, self._build_deadline(task, placements))
+            for task in tasks
+            if (placements := self._leased_placements(task))
         ]
-        if wanted == self._written_deadlines:
+        if entries == self._written_deadlines:
             return
-        since = [self.lease_clock.lease_start(homes) for homes, _ in wanted]
+        since = [self.lease_clock.lease_start(placements) for placements, _ in entries]
         try:
             self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
             write_file(
                 self._directory / deadline_file.DEADLINE_FILE,
-                deadline_file.encode_deadlines(since, [term for _, term in wanted]),
+                deadline_file.encode_deadlines(since, [deadline for _, deadline in entries]),
                 durable=False,
             )
         except OSError as error:
             raise Unavailable(f"{self._directory} cannot be written: {error.strerror}") from None
-        self._written_deadlines = wanted
+        self._written_deadlines = entries
 
     def _publish_renewal(self) -> None:
         self._lease_updated.set()
         if self._written_deadlines:
             with suppress(OSError):  # safe: tasks are then fenced early, never late
                 deadline_file.write_lease_starts(
-                    self._directory, [self.lease_clock.lease_start(homes) for homes, _ in self._written_deadlines]
+                    self._directory,
+                    [self.lease_clock.lease_start(placements) for placements, _ in self._written_deadlines],
                 )
 
     def _leased_placements(self, container: Container) -> list[VolumeHome]:
         """Return the placements of the leased volumes that the container writes to. Standalone containers are never fenced."""
         if not self.leased_volumes or TASK_LABEL not in container.labels or container.removing:
             return []
-        written = {point.name for point in container.record.mounts if point.type == "volume" and point.rw}
-        return [home for name, home in self.leased_volumes.items() if name in written]
+        written = {mount.name for mount in container.record.mounts if mount.type == "volume" and mount.rw}
+        return [placement for name, placement in self.leased_volumes.items() if name in written]
 
-    def _build_deadline(self, container: Container, homes: Sequence[VolumeHome]) -> FencingDeadline:
-        end = lease_duration(homes)
+    def _build_deadline(self, container: Container, placements: Sequence[VolumeHome]) -> FencingDeadline:
+        end = lease_duration(placements)
         group = Cgroup(f"{self._engine.settings.cgroup_root}/{container.id}")
-        number = stop_signal(container)
+        signum = stop_signal(container)
         return FencingDeadline(
-            stop=stop_signal_delay(end, stop_grace_period(container) if number != signal.SIGKILL else 0),
+            stop=stop_signal_delay(end, stop_grace_period(container) if signum != signal.SIGKILL else 0),
             end=end,
-            signal=number,
+            signal=signum,
             pid_file=str(BundleLayout(container.id, container.bundle).pid_file),
             group=str(group.controller_dir("pids")),
             freezer=str(group.thaw_command[0]),
         )
 
 
-def _probe_watchdog(fifo: Path, is_news: bool) -> bool:
-    """Return whether a watchdog is running, and wake it if `is_news` is set. Raises OSError."""
+def _probe_watchdog(fifo: Path, wake: bool) -> bool:
+    """Return whether a watchdog is running, and wake it if `wake` is set. Raises OSError."""
     if not fifo.exists():
         os.mkfifo(fifo, 0o600)
     try:
-        file = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        fd = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:  # the FIFO has no reader
         return False
     try:
-        if is_news:
+        if wake:
             with suppress(BlockingIOError):
-                os.write(file, b"!")
+                os.write(fd, b"!")
     finally:
-        os.close(file)
+        os.close(fd)
     return True

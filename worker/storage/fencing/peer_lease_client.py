@@ -39,54 +39,54 @@ class PeerLeaseClient:
     async def run(self) -> None:
         while True:
             await asyncio.sleep(POLL_INTERVAL)
-            due = [home for home in self._lease.leased_volumes.values() if self._needs_renewal(home)]
+            due = [placement for placement in self._lease.leased_volumes.values() if self._needs_renewal(placement)]
             if due:
                 async with self._peers.use():
                     await asyncio.gather(*map(self._renew_from_peers, due))
 
-    def _needs_renewal(self, home: VolumeHome) -> bool:
-        name, whole, now, known = (
-            home.spec.name,
-            lease_duration([home]),
+    def _needs_renewal(self, placement: VolumeHome) -> bool:
+        name, duration, now, acked_at = (
+            placement.spec.name,
+            lease_duration([placement]),
             self._clock(),
             self._lease.lease_clock.last_acked_heartbeat,
         )
-        silent = known > 0 and now - known > SILENCE_THRESHOLD * whole
+        silent = acked_at > 0 and now - acked_at > SILENCE_THRESHOLD * duration
         if not silent:
             self._logged_errors.pop(name, None)
-        return silent and now - self._last_request_times.get(name, 0.0) >= whole / RENEWALS_PER_LEASE
+        return silent and now - self._last_request_times.get(name, 0.0) >= duration / RENEWALS_PER_LEASE
 
-    async def _renew_from_peers(self, home: VolumeHome) -> None:
-        name = home.spec.name
-        asked = self._last_request_times[name] = self._clock()
+    async def _renew_from_peers(self, placement: VolumeHome) -> None:
+        name = placement.spec.name
+        sent_at = self._last_request_times[name] = self._clock()
         try:
-            others = {*home.copies, *home.addresses} - {home.node_id}
-            await asyncio.gather(*(self._request_promise(home, other) for other in sorted(others)))
+            replicas = {*placement.copies, *placement.addresses} - {placement.node_id}
+            await asyncio.gather(*(self._request_promise(placement, node_id) for node_id in sorted(replicas)))
         except ShoalError as error:
             self._log_outcome(name, f"{error.message}: tasks with the volume end here soon")
             return
         self._log_outcome(name, "")
-        self._lease.record_promises(home, asked)
+        self._lease.record_promises(placement, sent_at)
 
-    async def _request_promise(self, home: VolumeHome, node_id: str) -> None:
+    async def _request_promise(self, placement: VolumeHome, node_id: str) -> None:
         """Request a promise from one replica node. Raises ShoalError if it refuses or is unreachable."""
-        wish = PromiseRequest(node_id, home.spec.name, home.number, home.spec.after / SECOND)
+        promise = PromiseRequest(node_id, placement.spec.name, placement.number, placement.spec.after / SECOND)
         try:
             async with (
                 asyncio.timeout(PEER_RESPONSE_TIMEOUT),
                 self._peers.request(
-                    "POST", home.addresses.get(node_id, ""), PROMISE_PATH, data=msgspec.json.encode(wish)
-                ) as answer,
+                    "POST", placement.addresses.get(node_id, ""), PROMISE_PATH, data=msgspec.json.encode(promise)
+                ) as response,
             ):
-                await read_or_raise(answer)
+                await read_or_raise(response)
         except (aiohttp.ClientError, OSError) as error:
             raise Unavailable(f"node {node_id} does not answer ({type(error).__name__})") from None
 
-    def _log_outcome(self, name: str, trouble: str) -> None:
-        if self._logged_errors.get(name) == trouble:
+    def _log_outcome(self, name: str, error: str) -> None:
+        if self._logged_errors.get(name) == error:
             return
-        self._logged_errors[name] = trouble
-        if trouble:
-            log.warning("no manager is heard, and a copy may take this node's place", volume=name, reason=trouble)
+        self._logged_errors[name] = error
+        if error:
+            log.warning("no manager is heard, and a copy may take this node's place", volume=name, reason=error)
         else:
             log.warning("no manager is heard: all nodes with copies wait, and tasks go on", volume=name)

@@ -47,8 +47,7 @@ class StoredPromises(msgspec.Struct):
 
 class PeerLeaseServer:
     """Grants and tracks this node's promises.
-
-    `homes` returns the placements by volume name. `has_manager` returns whether a manager is reachable, and could therefore
+    `placements` returns the placements by volume name. `has_manager` returns whether a manager is reachable, and could therefore
     change them at any time.
     """
 
@@ -71,27 +70,31 @@ class PeerLeaseServer:
     def _load(self) -> StoredPromises:
         boot, now = boot_id(), self._clock()
         try:
-            kept = msgspec.json.decode(self._file.read_bytes(), type=StoredPromises)
+            stored = msgspec.json.decode(self._file.read_bytes(), type=StoredPromises)
         except (OSError, msgspec.MsgspecError):
             return StoredPromises(boot)
-        if kept.boot == boot:
-            return kept
-        return StoredPromises(boot, {name: (now + seconds, seconds) for name, (_, seconds) in kept.given.items()})
+        if stored.boot == boot:
+            return stored
+        return StoredPromises(boot, {name: (now + seconds, seconds) for name, (_, seconds) in stored.given.items()})
 
-    def grant_promise(self, asker: str, wish: PromiseRequest) -> None:
+    def grant_promise(self, caller: str, promise: PromiseRequest) -> None:
         """Record a promise in memory. Raises Conflict if this node must refuse it."""
-        home = self._get_placements().get(wish.name)
-        if wish.to != self._node_id():
-            raise Conflict(f"this is not node {wish.to}")
+        placement = self._get_placements().get(promise.name)
+        if promise.to != self._node_id():
+            raise Conflict(f"this is not node {promise.to}")
         if self._has_manager():
             raise Conflict("this node hears a manager, and managers decide about the homes of volumes")
-        if home is None or home.number > wish.number or (home.number == wish.number and home.node_id != asker):
-            raise Conflict(f"as far as this node knows, node {asker} is not the home of volume {wish.name}")
+        if (
+            placement is None
+            or placement.number > promise.number
+            or (placement.number == promise.number and placement.node_id != caller)
+        ):
+            raise Conflict(f"as far as this node knows, node {caller} is not the home of volume {promise.name}")
         now = self._clock()
-        given = {name: kept for name, kept in self._promises.given.items() if kept[0] > now}
-        if wish.name not in given or given[wish.name][0] < now + wish.seconds:
-            given[wish.name] = now + wish.seconds, wish.seconds
-        self._promises = StoredPromises(self._promises.boot, given)
+        active = {name: entry for name, entry in self._promises.given.items() if entry[0] > now}
+        if promise.name not in active or active[promise.name][0] < now + promise.seconds:
+            active[promise.name] = now + promise.seconds, promise.seconds
+        self._promises = StoredPromises(self._promises.boot, active)
 
     def _save(self) -> None:
         self._file.parent.mkdir(parents=True, exist_ok=True)
@@ -104,20 +107,20 @@ class PeerLeaseServer:
     async def wait_until_promotable(self, name: str) -> None:
         """Wait until no promise prevents this node from promoting its replica of the volume."""
         never = asyncio.Event()
-        while (left := self.time_remaining(name)) > 0:
-            await wait_event(left, never)
+        while (remaining := self.time_remaining(name)) > 0:
+            await wait_event(remaining, never)
 
     def route(self) -> PeerRoute:
         return PeerRoute("POST", PROMISE_PATH, self._handle_request)
 
     async def _handle_request(self, request: web.Request, peer: Peer) -> web.StreamResponse:
         try:
-            wish = msgspec.json.decode(await request.read(), type=PromiseRequest)
+            promise = msgspec.json.decode(await request.read(), type=PromiseRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        if not 0 < wish.seconds <= MAX_PROMISE_DURATION:
-            raise InvalidArgument(f"nothing can be promised for {wish.seconds} seconds")
-        self.grant_promise(peer.node_id, wish)
+        if not 0 < promise.seconds <= MAX_PROMISE_DURATION:
+            raise InvalidArgument(f"nothing can be promised for {promise.seconds} seconds")
+        self.grant_promise(peer.node_id, promise)
         try:
             async with self._save_lock:
                 await asyncio.to_thread(self._save)

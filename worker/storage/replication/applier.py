@@ -28,7 +28,7 @@ _MISSING_PATH_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 
 class StepApplier:
-    """Applies steps beneath the directory descriptor `top`. Use it as a context manager."""
+    """Applies steps beneath the directory descriptor `root_fd`. Use it as a context manager."""
 
     def __init__(self, top: int) -> None:
         self._root_fd = top
@@ -42,9 +42,9 @@ class StepApplier:
         self._close_file()
         self._close_directory()
 
-    def apply(self, parts: Iterable[Path]) -> None:
-        for part in parts:
-            for step, data in steps.read_steps(part):
+    def apply(self, segments: Iterable[Path]) -> None:
+        for segment in segments:
+            for step, data in steps.read_steps(segment):
                 match step:
                     case Gone(path=path):
                         self._remove(path)
@@ -73,8 +73,8 @@ class StepApplier:
     def _open_file(self, path: bytes) -> int:
         if self._cached_file is None or self._cached_file[0] != path:
             self._close_file()
-            folder, name = self._resolve_parent(path)
-            self._cached_file = path, os.open(name, _WRITE_FLAGS, dir_fd=folder)
+            dir_fd, name = self._resolve_parent(path)
+            self._cached_file = path, os.open(name, _WRITE_FLAGS, dir_fd=dir_fd)
         return self._cached_file[1]
 
     def _close_file(self) -> None:
@@ -92,11 +92,11 @@ class StepApplier:
     def _remove(self, path: bytes) -> None:
         self._close_file()
         try:
-            folder, name = self._resolve_parent(path)
-            if stat.S_ISDIR(os.stat(name, dir_fd=folder, follow_symlinks=False).st_mode):
-                shutil.rmtree(name, dir_fd=folder)
+            dir_fd, name = self._resolve_parent(path)
+            if stat.S_ISDIR(os.stat(name, dir_fd=dir_fd, follow_symlinks=False).st_mode):
+                shutil.rmtree(name, dir_fd=dir_fd)
             else:
-                os.unlink(name, dir_fd=folder)
+                os.unlink(name, dir_fd=dir_fd)
         except OSError as error:
             if error.errno not in _MISSING_PATH_ERRNOS:
                 raise
@@ -104,90 +104,90 @@ class StepApplier:
     def _create(self, entry: ManifestEntry, *, anew: bool) -> None:
         if not entry.path:
             return
-        folder, name = self._resolve_parent(entry.path)
+        dir_fd, name = self._resolve_parent(entry.path)
         with suppress(FileNotFoundError):
-            there = os.stat(name, dir_fd=folder, follow_symlinks=False)
-            if not anew and self._matches_entry(entry, there, folder, name):
+            existing = os.stat(name, dir_fd=dir_fd, follow_symlinks=False)
+            if not anew and self._matches_entry(entry, existing, dir_fd, name):
                 return
             self._remove(entry.path)
-        folder, name = self._resolve_parent(entry.path)
+        dir_fd, name = self._resolve_parent(entry.path)
         if entry.first:
-            above, first = self._resolve_hardlink_source(entry)
+            source_fd, source = self._resolve_hardlink_source(entry)
             try:
-                os.link(first, name, src_dir_fd=above, dst_dir_fd=folder, follow_symlinks=False)
+                os.link(source, name, src_dir_fd=source_fd, dst_dir_fd=dir_fd, follow_symlinks=False)
             finally:
-                os.close(above)
+                os.close(source_fd)
         elif entry.is_directory:
-            os.mkdir(name, 0o700, dir_fd=folder)
+            os.mkdir(name, 0o700, dir_fd=dir_fd)
         elif entry.is_file:
-            os.close(os.open(name, _WRITE_FLAGS | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder))
+            os.close(os.open(name, _WRITE_FLAGS | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=dir_fd))
         elif stat.S_ISLNK(entry.mode):
-            os.symlink(entry.target, name, dir_fd=folder)
+            os.symlink(entry.target, name, dir_fd=dir_fd)
         else:
-            os.mknod(name, entry.file_type | 0o600, entry.device, dir_fd=folder)
+            os.mknod(name, entry.file_type | 0o600, entry.device, dir_fd=dir_fd)
 
-    def _matches_entry(self, entry: ManifestEntry, there: os.stat_result, folder: int, name: bytes) -> bool:
-        if stat.S_IFMT(there.st_mode) != entry.file_type:
+    def _matches_entry(self, entry: ManifestEntry, existing: os.stat_result, dir_fd: int, name: bytes) -> bool:
+        if stat.S_IFMT(existing.st_mode) != entry.file_type:
             return False
         if entry.first:
-            above, first = self._resolve_hardlink_source(entry)
+            source_fd, source = self._resolve_hardlink_source(entry)
             try:
-                return os.path.samestat(there, os.stat(first, dir_fd=above, follow_symlinks=False))
+                return os.path.samestat(existing, os.stat(source, dir_fd=source_fd, follow_symlinks=False))
             finally:
-                os.close(above)
+                os.close(source_fd)
         if stat.S_ISLNK(entry.mode):
-            return os.readlink(name, dir_fd=folder) == entry.target
-        return entry.is_directory or entry.is_file or there.st_rdev == entry.device
+            return os.readlink(name, dir_fd=dir_fd) == entry.target
+        return entry.is_directory or entry.is_file or existing.st_rdev == entry.device
 
     def _resolve_hardlink_source(self, entry: ManifestEntry) -> tuple[int, bytes]:
         parent, _, name = entry.first.rpartition(b"/")
         return open_without_links(self._root_fd, os.fsdecode(parent) or ".", _DIRECTORY_FLAGS), name
 
     def _write(self, path: bytes, offset: int, length: int, data: BinaryIO) -> None:
-        file = self._open_file(path)
+        fd = self._open_file(path)
         while length:
             chunk = data.read(min(length, _CHUNK_SIZE))
             if not chunk:
                 raise ShoalError(f"a part of the copy ends within {os.fsdecode(path)!r}")
             view = memoryview(chunk)
             while view:
-                written = os.pwrite(file, view, offset)
+                written = os.pwrite(fd, view, offset)
                 view, offset, length = view[written:], offset + written, length - written
 
     def _zero_range(self, path: bytes, offset: int, length: int) -> None:
         """Zero a byte range. Anything past the end of the file is skipped, because a later step sets the size."""
-        file = self._open_file(path)
-        length = min(length, os.fstat(file).st_size - offset)
+        fd = self._open_file(path)
+        length = min(length, os.fstat(fd).st_size - offset)
         if length <= 0:
             return
         try:
-            punch_hole(file, offset, length)
+            punch_hole(fd, offset, length)
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
-            for at in range(offset, offset + length, _CHUNK_SIZE):
-                os.pwrite(file, bytes(min(_CHUNK_SIZE, offset + length - at)), at)
+            for start in range(offset, offset + length, _CHUNK_SIZE):
+                os.pwrite(fd, bytes(min(_CHUNK_SIZE, offset + length - start)), start)
 
     def _set_metadata(self, entry: ManifestEntry) -> None:
         if entry.is_file:
             os.ftruncate(self._open_file(entry.path), entry.size)
-        folder, name = self._resolve_parent(entry.path)
-        os.chown(name, entry.uid, entry.gid, dir_fd=folder, follow_symlinks=False)
+        dir_fd, name = self._resolve_parent(entry.path)
+        os.chown(name, entry.uid, entry.gid, dir_fd=dir_fd, follow_symlinks=False)
         if not stat.S_ISLNK(entry.mode):
-            os.chmod(name, stat.S_IMODE(entry.mode), dir_fd=folder)
-        _set_xattrs(b"/proc/self/fd/%d/%s" % (folder, name), entry.attributes)
-        os.utime(name, ns=(entry.modified, entry.modified), dir_fd=folder, follow_symlinks=False)
+            os.chmod(name, stat.S_IMODE(entry.mode), dir_fd=dir_fd)
+        _set_xattrs(b"/proc/self/fd/%d/%s" % (dir_fd, name), entry.attributes)
+        os.utime(name, ns=(entry.modified, entry.modified), dir_fd=dir_fd, follow_symlinks=False)
 
 
-def _set_xattrs(place: bytes, wanted: Sequence[tuple[str, bytes]]) -> None:
+def _set_xattrs(path: bytes, xattrs: Sequence[tuple[str, bytes]]) -> None:
     """Replace the extended attributes. Call this after chown and chmod: chown clears file capabilities, and ACLs mirror the mode."""
     try:
-        there = os.listxattr(place, follow_symlinks=False)
+        existing = os.listxattr(path, follow_symlinks=False)
     except OSError as error:
-        if error.errno != errno.ENOTSUP or wanted:
+        if error.errno != errno.ENOTSUP or xattrs:
             raise
         return
-    for name in {*there} - {name for name, _ in wanted} - {SELINUX_XATTR}:
-        os.removexattr(place, name, follow_symlinks=False)
-    for name, value in wanted:
-        os.setxattr(place, name, value, follow_symlinks=False)
+    for name in {*existing} - {name for name, _ in xattrs} - {SELINUX_XATTR}:
+        os.removexattr(path, name, follow_symlinks=False)
+    for name, value in xattrs:
+        os.setxattr(path, name, value, follow_symlinks=False)

@@ -16,20 +16,20 @@ class TreeSignature(NamedTuple):
     newest: int
 
 
-def compute_tree_signature(folder: Path) -> TreeSignature | None:
+def compute_tree_signature(directory: Path) -> TreeSignature | None:
     """Return the tree's signature, or None if it is too large or is changing. This blocks briefly, so call it in a thread."""
-    status = folder.stat()
-    found, newest, pending = [(status.st_ino, status.st_ctime_ns)], status.st_ctime_ns, [folder.as_posix()]
+    status = directory.stat()
+    stamps, newest, pending = [(status.st_ino, status.st_ctime_ns)], status.st_ctime_ns, [directory.as_posix()]
     try:
         while pending:
             for entry in os.scandir(pending.pop()):
                 status = entry.stat(follow_symlinks=False)
-                found.append((status.st_ino, status.st_ctime_ns))
+                stamps.append((status.st_ino, status.st_ctime_ns))
                 newest = max(newest, status.st_ctime_ns)
                 if entry.is_dir(follow_symlinks=False):
                     pending.append(entry.path)
-            if len(found) + len(pending) > MAX_ENTRIES:
+            if len(stamps) + len(pending) > MAX_ENTRIES:
                 return None
     except OSError:
         return None  # the tree changed during the walk
-    return TreeSignature(hash(tuple(sorted(found))), newest)
+    return TreeSignature(hash(tuple(sorted(stamps))), newest)

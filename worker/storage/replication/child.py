@@ -44,42 +44,48 @@ def _scan_volume(job: Job) -> None:
     A request gives the path of the `new` manifest. If it is `urgent`, writers stay frozen until "free" is reported, so the pass
     does not wait for earlier segments to be sent.
     """
-    top, parts, place = _open_directory(job["folder"]), Path(job["room"], "parts"), Path(job["room"], "clones")
-    parts.mkdir()
-    place.mkdir()
-    spool = SegmentWriter(parts, lambda number: _respond({"part": number}))
+    root_fd, segments_dir, clones_dir = (
+        _open_directory(job["folder"]),
+        Path(job["room"], "parts"),
+        Path(job["room"], "clones"),
+    )
+    segments_dir.mkdir()
+    clones_dir.mkdir()
+    spool = SegmentWriter(segments_dir, lambda number: _respond({"part": number}))
     known, others = job["known"] and Path(job["known"]), [Path(other) for other in job["others"]]
-    clones = supports_reflink(place)
+    can_reflink = supports_reflink(clones_dir)
     for line in sys.stdin:
-        order = json.loads(line)
-        new, urgent = Path(order["new"]), order["urgent"]
+        command = json.loads(line)
+        new, urgent = Path(command["new"]), command["urgent"]
         os.setpriority(os.PRIO_PROCESS, 0, _URGENT_NICENESS if urgent or job["awaited"] else _BACKGROUND_NICENESS)
-        source: ScanSource = ReflinkSnapshot(top, known, place) if urgent and clones else LiveTree(top)
-        if urgent and clones:
+        source: ScanSource = (
+            ReflinkSnapshot(root_fd, known, clones_dir) if urgent and can_reflink else LiveTree(root_fd)
+        )
+        if urgent and can_reflink:
             _respond({"free": None})
         spool.backpressure = not urgent
-        survey = VolumeScanner(source, known, others, spool)
-        sync = None if urgent or job["awaited"] else top  # syncfs only saves work in the next pass
-        seen = survey.run(new, bytes.fromhex(job["key"]), sync=sync, timeless=job["timeless"])
-        if not (urgent and clones):
+        scanner = VolumeScanner(source, known, others, spool)
+        sync = None if urgent or job["awaited"] else root_fd  # syncfs only saves work in the next pass
+        result = scanner.run(new, bytes.fromhex(job["key"]), sync=sync, timeless=job["timeless"])
+        if not (urgent and can_reflink):
             _respond({"free": None})
-        _respond({"seen": seen._asdict() | {"parts": spool.segment_count}})
-        survey.close()
+        _respond({"seen": result._asdict() | {"parts": spool.segment_count}})
+        scanner.close()
         _respond({"ok": None})
         known, others = new, [new]
 
 
 def _apply_passes(job: Job) -> None:
     """Apply the segments in directory `parts` to `folder`. `passes` lists each pass's last segment; an interrupted pass is replayed."""
-    top, parts = _open_directory(job["folder"]), Path(job["parts"])
-    applied = parts / PROGRESS_FILE
-    done = int(applied.read_text()) if applied.exists() else 0
+    root_fd, parts = _open_directory(job["folder"]), Path(job["parts"])
+    progress = parts / PROGRESS_FILE
+    done = int(progress.read_text()) if progress.exists() else 0
     for last in job["passes"]:
-        with StepApplier(top) as applier:
+        with StepApplier(root_fd) as applier:
             applier.apply(parts / str(number) for number in range(done + 1, last + 1))
         if last > done:
-            syncfs(top)
-            write_file(applied, str(last).encode())
+            syncfs(root_fd)
+            write_file(progress, str(last).encode())
         done = max(done, last)
     _respond({"ok": None})
 
@@ -98,8 +104,8 @@ def _open_directory(path: str) -> int:
     return os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
 
 
-def _respond(answer: Job) -> None:
-    sys.stdout.write(json.dumps(answer) + "\n")
+def _respond(response: Job) -> None:
+    sys.stdout.write(json.dumps(response) + "\n")
     sys.stdout.flush()
 
 

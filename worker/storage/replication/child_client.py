@@ -30,7 +30,7 @@ class PassResult(NamedTuple):
 
 
 class ScannerProcess:
-    """Controls a scanner process, which runs one pass per `start_pass` and `finish_pass`. `part` receives each segment number."""
+    """Controls a scanner process, which runs one pass per `start_pass` and `finish_pass`. `on_segment` receives each segment number."""
 
     def __init__(self, process: Process, part: Callable[[int], None]) -> None:
         self._process = process
@@ -44,47 +44,52 @@ class ScannerProcess:
 
     async def finish_pass(self) -> PassResult:
         """Wait until the pass's manifest is complete, and return the result."""
-        seen = PassResult(**await self._wait_for_response("seen"))
+        result = PassResult(**await self._wait_for_response("seen"))
         await self._wait_for_response("ok")
-        return seen
+        return result
 
-    async def _wait_for_response(self, word: str) -> Any:
+    async def _wait_for_response(self, key: str) -> Any:
         while True:
-            answer = await _read_response(self._process)
-            if "part" in answer:
-                self._on_segment_ready(answer["part"])
-            elif word in answer:
-                return answer[word]
+            response = await _read_response(self._process)
+            if "part" in response:
+                self._on_segment_ready(response["part"])
+            elif key in response:
+                return response[key]
             else:
-                parse_job_result(json.dumps(answer).encode())
+                parse_job_result(json.dumps(response).encode())
 
 
 @asynccontextmanager
 async def start_scanner(
-    folder: Path,
-    known: Path | None,
+    directory: Path,
+    previous: Path | None,
     others: Sequence[Path],
-    room: Path,
+    scratch: Path,
     key: bytes,
-    part: Callable[[int], None],
+    on_segment: Callable[[int], None],
     *,
     timeless: bool,
     awaited: bool = False,
 ) -> AsyncIterator[ScannerProcess]:
     """Start a scanner process; see VolumeScanner. Raises ShoalError or NoSpace.
 
-    `room` is an empty scratch directory. Segments are written to its SEGMENTS_DIR subdirectory.
+    `scratch` is an empty scratch directory. Segments are written to its SEGMENTS_DIR subdirectory.
     """
-    job = {"folder": str(folder), "known": known and str(known), "others": [*map(str, others)], "room": str(room)}
+    job = {
+        "folder": str(directory),
+        "known": previous and str(previous),
+        "others": [*map(str, others)],
+        "room": str(scratch),
+    }
     async with _spawn_child(
         {"do": "survey", **job, "key": key.hex(), "timeless": timeless, "awaited": awaited}
     ) as process:
-        yield ScannerProcess(process, part)
+        yield ScannerProcess(process, on_segment)
 
 
-async def run_child_job(do: str, **job: Any) -> None:
+async def run_child_job(kind: str, **job: Any) -> None:
     """Run a job that produces a single response. Raises ShoalError or NoSpace."""
-    async with _spawn_child({"do": do, **job}) as process:
+    async with _spawn_child({"do": kind, **job}) as process:
         parse_job_result(json.dumps(await _read_response(process)).encode())
 
 
@@ -93,8 +98,8 @@ async def _read_response(process: Process) -> dict[str, Any]:
     line = await read_line(process.stdout)
     if not line.endswith(b"\n"):
         raise ShoalError(f"the process that works on the volume ended with status {await process.wait()}")
-    answer: dict[str, Any] = json.loads(line)
-    return answer
+    response: dict[str, Any] = json.loads(line)
+    return response
 
 
 @asynccontextmanager

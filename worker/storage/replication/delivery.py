@@ -34,27 +34,27 @@ class ReplicaClient:
 
     async def get_snapshot_id(self) -> str:
         """Return the ID of the snapshot that the replica holds, or "" if it has no complete snapshot."""
-        async with asyncio.timeout(_RESPONSE_TIMEOUT), self._request("GET", self._path) as answer:
+        async with asyncio.timeout(_RESPONSE_TIMEOUT), self._request("GET", self._path) as response:
             try:
-                return msgspec.json.decode(await answer.read(), type=ReplicaStateResponse).id
+                return msgspec.json.decode(await response.read(), type=ReplicaStateResponse).id
             except msgspec.MsgspecError as error:
                 raise Unavailable(f"its answer cannot be read: {error}") from None
 
-    async def fetch_manifest(self, key: bytes, place: Path) -> None:
-        """Have the node scan its replica, and save the resulting manifest at `place`."""
+    async def fetch_manifest(self, key: bytes, path: Path) -> None:
+        """Have the node scan its replica, and save the resulting manifest at `path`."""
         async with (
             asyncio.timeout(_FULL_VOLUME_TIMEOUT),
-            self._request("POST", f"{self._path}/list", data=key) as answer,
+            self._request("POST", f"{self._path}/list", data=key) as response,
         ):
-            with place.open("wb") as file:
-                async for chunk in answer.content.iter_any():
+            with path.open("wb") as file:
+                async for chunk in response.content.iter_any():
                     await run_in_thread_shielded(file.write, chunk)
 
-    async def send_segment(self, run: str, number: int, part: Path) -> None:
-        headers = {"Content-Length": str(part.stat().st_size)}
-        async with asyncio.timeout(_RESPONSE_TIMEOUT) as limit:
+    async def send_segment(self, sync_id: str, number: int, segment: Path) -> None:
+        headers = {"Content-Length": str(segment.stat().st_size)}
+        async with asyncio.timeout(_RESPONSE_TIMEOUT) as deadline:
             async with self._request(
-                "PUT", f"{self._path}/{run}/{number}", data=_stream_segment(part, limit), headers=headers
+                "PUT", f"{self._path}/{sync_id}/{number}", data=_stream_segment(segment, deadline), headers=headers
             ):
                 pass
 
@@ -71,14 +71,14 @@ class ReplicaClient:
         return self._peers.checked_request(method, self._address, path, **options)
 
 
-async def _stream_segment(part: Path, limit: asyncio.Timeout) -> AsyncIterator[bytes]:
+async def _stream_segment(segment: Path, deadline: asyncio.Timeout) -> AsyncIterator[bytes]:
     """Yield the segment's contents, extending the timeout each time the node accepts a chunk."""
     clock = asyncio.get_running_loop().time
-    with part.open("rb") as file:
+    with segment.open("rb") as file:
         while chunk := await asyncio.to_thread(file.read, _READ_SIZE):
-            limit.reschedule(clock() + _RESPONSE_TIMEOUT)
+            deadline.reschedule(clock() + _RESPONSE_TIMEOUT)
             yield chunk
-    limit.reschedule(clock() + _SEGMENT_TIMEOUT)
+    deadline.reschedule(clock() + _SEGMENT_TIMEOUT)
 
 
 class SegmentUploader:
@@ -108,21 +108,21 @@ class SegmentUploader:
 
     async def _upload_to(self, node: ReplicaClient) -> None:
         while (number := await self._queues[node].get()) is not None:
-            part = self._spool / str(number)
+            segment = self._spool / str(number)
             try:
                 if node.id not in self.failed:
-                    await node.send_segment(self._sync_id, number, part)
+                    await node.send_segment(self._sync_id, number, segment)
             except TRANSFER_ERRORS as error:
                 self.failed[node.id] = error
                 if len(self.failed) == len(self._queues):
                     raise all_replicas_failed_error(self.failed) from None
             self._pending_counts[number] -= 1
             if not self._pending_counts[number]:
-                part.unlink()
+                segment.unlink()
 
 
 def describe_errors(error: BaseException) -> str:
-    return "; ".join(str(one) or type(one).__name__ for one in leaf_exceptions(error))
+    return "; ".join(str(leaf) or type(leaf).__name__ for leaf in leaf_exceptions(error))
 
 
 def all_replicas_failed_error(failed: Mapping[str, Exception]) -> ShoalError:

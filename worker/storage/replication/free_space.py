@@ -13,14 +13,14 @@ MIN_REPORT_INTERVAL = 300.0  # minimum seconds between updates, unless the disk 
 DISK_FULL_HOLD_TIME = 30.0  # seconds before a full disk may be reported as having space
 
 
-def available_replica_space(folder: Path) -> int:
+def available_replica_space(directory: Path) -> int:
     """Return the bytes that replicas may use: the free space minus the reserve."""
-    found = os.statvfs(folder)
-    return max(found.f_bavail * found.f_frsize - reserved_bytes(found), 0)
+    disk = os.statvfs(directory)
+    return max(disk.f_bavail * disk.f_frsize - reserved_bytes(disk), 0)
 
 
 class FreeSpaceReporter:
-    """Smooths the free space reported by `look`. The value changes only when the actual one is 25% lower or 12.5% higher."""
+    """Smooths the free space reported by `measure`. The value changes only when the actual one is 25% lower or 12.5% higher."""
 
     def __init__(self, look: Callable[[], int], clock: Callable[[], float] = time.monotonic) -> None:
         self._measure = look
@@ -29,12 +29,12 @@ class FreeSpaceReporter:
         self._next_report_time = 0.0  # earliest time of the next update
 
     def report(self) -> int:
-        now, at = self._measure(), self._clock()
+        free, timestamp = self._measure(), self._clock()
         if (
-            at >= self._next_report_time or not now
-        ) and not self._reported_bytes * 6 <= now * 8 <= self._reported_bytes * 9:
+            timestamp >= self._next_report_time or not free
+        ) and not self._reported_bytes * 6 <= free * 8 <= self._reported_bytes * 9:
             self._reported_bytes, self._next_report_time = (
-                now,
-                at + (MIN_REPORT_INTERVAL if now else DISK_FULL_HOLD_TIME),
+                free,
+                timestamp + (MIN_REPORT_INTERVAL if free else DISK_FULL_HOLD_TIME),
             )
         return self._reported_bytes

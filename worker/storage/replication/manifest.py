@@ -128,21 +128,21 @@ class ManifestReader:
 
     def advance_to(self, path: bytes | None) -> tuple[list[ManifestEntry], ManifestEntry | None]:
         """Return the unread entries before `path`, and the entry for `path` if it exists. None consumes all remaining entries."""
-        passed: list[ManifestEntry] = []
+        skipped: list[ManifestEntry] = []
         if self._next is None or self._next.path != path:
             key = None if path is None else walk_order_key(path)
             while self._next is not None and (key is None or walk_order_key(self._next.path) < key):
-                passed.append(self._next)
+                skipped.append(self._next)
                 self._next = next(self._entries, None)
             if self._next is None or self._next.path != path:
-                return passed, None
-        found, self._next = self._next, next(self._entries, None)
-        return passed, found
+                return skipped, None
+        entry, self._next = self._next, next(self._entries, None)
+        return skipped, entry
 
 
-def read_manifest_header(listing: Path) -> tuple[int, bytes]:
+def read_manifest_header(manifest: Path) -> tuple[int, bytes]:
     """Return the manifest's `since` timestamp and fingerprint key."""
-    with listing.open("rb") as file:
+    with manifest.open("rb") as file:
         since, key = _HEADER.unpack(file.read(_HEADER.size))
         return since, key
 

@@ -41,18 +41,17 @@ async def quiesced(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
 
 @asynccontextmanager
 async def copy_hooks(engine: Engine, spec: VolumeHomeSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
-    """Run the volume's pre-copy (`before`) hooks, then the block, then its post-copy (`behind`) hooks, even after a failure.
-
+    """Run the volume's pre-copy hooks, then the block, then its post-copy hooks, even after a failure.
     `tasks` holds this node's tasks by ID. Raises Unavailable.
     """
     writers = [container for container in find_writers(engine, spec.name) if container.running]
-    before = _find_hook_commands(writers, tasks, spec.name, "before") if spec.before else []
-    behind = _find_hook_commands(writers, tasks, spec.name, "behind") if spec.behind else []
+    pre_hooks = _find_hook_commands(writers, tasks, spec.name, "before") if spec.before else []
+    post_hooks = _find_hook_commands(writers, tasks, spec.name, "behind") if spec.behind else []
     try:
-        await _run_hooks(engine, before, "before")
+        await _run_hooks(engine, pre_hooks, "before")
         yield
     finally:
-        await _run_hooks(engine, behind, "behind")
+        await _run_hooks(engine, post_hooks, "behind")
 
 
 def _find_hook_commands(
@@ -85,10 +84,10 @@ def _read_hook_command(task: Task | None, volume: str, hook: str) -> list[str]:
     return []
 
 
-async def _run_hooks(engine: Engine, commands: Sequence[tuple[Container, list[str]]], what: str) -> None:
+async def _run_hooks(engine: Engine, commands: Sequence[tuple[Container, list[str]]], hook: str) -> None:
     for container, command in commands:
         if problem := await run_container_command(engine.execs, container, ExecRequest(cmd=command)):
-            raise Unavailable(f"command {shlex.join(command)!r} ({what}) in container {container.name} {problem}")
+            raise Unavailable(f"command {shlex.join(command)!r} ({hook}) in container {container.name} {problem}")
 
 
 async def release_volume(engine: Engine, name: str) -> None:
@@ -116,12 +115,13 @@ def has_writer_since(engine: Engine, name: str, since: datetime) -> bool:
 
 def find_writers(engine: Engine, name: str) -> list[Container]:
     """Return all containers, running or not, with write access to the volume, including through a bind mount."""
-    folder = engine.volumes.get(name).mountpoint
+    directory = engine.volumes.get(name).mountpoint
     return [
         container
         for container in engine.containers.list()
         if any(
-            point.rw and (point.name == name if point.type == "volume" else f"{point.source}/".startswith(f"{folder}/"))
-            for point in container.record.mounts
+            mount.rw
+            and (mount.name == name if mount.type == "volume" else f"{mount.source}/".startswith(f"{directory}/"))
+            for mount in container.record.mounts
         )
     ]

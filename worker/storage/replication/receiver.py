@@ -34,9 +34,7 @@ class ReplicaStateResponse(msgspec.Struct):
 
 class ReplicaReceiver:
     """Handles sync requests from primaries.
-
-    `home` returns a volume's placement if this node should hold a replica of it, otherwise None. `told` fires when placements
-    change.
+    `get_placement` returns a volume's placement if this node should hold a replica of it, otherwise None.
     """
 
     def __init__(
@@ -71,12 +69,14 @@ class ReplicaReceiver:
         """Return the replica's snapshot ID. This is the first request of every sync."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_ASSIGNMENT_WAIT_TIMEOUT):
-                while (home := self._get_placement(request.match_info["name"])) is None or home.node_id != peer.node_id:
+                while (
+                    placement := self._get_placement(request.match_info["name"])
+                ) is None or placement.node_id != peer.node_id:
                     await self._placements_changed.next_occurrence()
         name = self._authorize(request, peer)
         async with self._replica_store.locks[name]:
-            kept = await self._replica_store.prepare_for_sync(name)
-        return http.json_response(ReplicaStateResponse(kept.id if kept else ""))
+            metadata = await self._replica_store.prepare_for_sync(name)
+        return http.json_response(ReplicaStateResponse(metadata.id if metadata else ""))
 
     async def _handle_manifest(self, request: web.Request, peer: Peer) -> web.StreamResponse:
         name, key = self._authorize(request, peer), await request.read()
@@ -88,11 +88,15 @@ class ReplicaReceiver:
             )
 
     async def _handle_segment(self, request: web.Request, peer: Peer) -> web.Response:
-        name, run, number = self._authorize(request, peer), request.match_info["run"], int(request.match_info["number"])
+        name, sync_id, number = (
+            self._authorize(request, peer),
+            request.match_info["run"],
+            int(request.match_info["number"]),
+        )
         if request.content_length is None:
             raise InvalidArgument("the length of the body is missing")
         async with self._replica_store.locks[name]:
-            await self._replica_store.add_segment(name, run, number, request.content_length, _iter_body(request))
+            await self._replica_store.add_segment(name, sync_id, number, request.content_length, _iter_body(request))
         return http.empty_response()
 
     async def _handle_commit(self, request: web.Request, peer: Peer) -> web.Response:
@@ -102,17 +106,17 @@ class ReplicaReceiver:
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"the end of a copy cannot be read: {error}") from None
         async with self._replica_store.locks[name]:
-            home = self._get_placement(name)
-            if home is None or home.number != commit.kept.number:
+            placement = self._get_placement(name)
+            if placement is None or placement.number != commit.kept.number:
                 raise Conflict(f"volume {name} has another home by now", ("volume", name))
             await self._replica_store.commit(name, request.match_info["run"], commit)
         self._on_commit()
         return http.empty_response()
 
 
-def require_primary(name: str, home: VolumeHome | None, node_id: str) -> None:
-    """Raise Forbidden unless `home` names `node_id` as the volume's primary."""
-    if home is None or home.node_id != node_id:
+def require_primary(name: str, placement: VolumeHome | None, node_id: str) -> None:
+    """Raise Forbidden unless `placement` names `node_id` as the volume's primary."""
+    if placement is None or placement.node_id != node_id:
         raise Forbidden(
             f"node {node_id} cannot send a copy of volume {name} here: managers have not named it as the volume's home",
             ("node", node_id),

@@ -17,79 +17,78 @@ _FICLONE = 0x40049409
 
 
 class ReflinkSnapshot:
-    """Provides a point-in-time view of the directory descriptor `top`, which must not change until the constructor returns.
-
-    Files that changed since the manifest `known` are cloned into `place`. Each clone is unlinked when it is opened.
+    """Provides a point-in-time view of the directory descriptor `root_fd`, which must not change until the constructor returns.
+    Files that changed since the manifest `previous` are cloned into `clone_dir`. Each clone is unlinked when it is opened.
     """
 
     def __init__(self, top: int, known: Path, place: Path) -> None:
         self._clone_directory = place
         self._walk_entries: list[WalkEntry | bytes] = []  # only the path, for unchanged entries
         self._entries: dict[bytes, tuple[ManifestEntry, int]] = {}  # entry and clone number, by path
-        listing, cloned = ManifestReader(known), set[int]()
-        for found in walk_tree(top, lambda: None):
-            _, before = listing.advance_to(found.path)
-            status = found.status
+        manifest, cloned = ManifestReader(known), set[int]()
+        for item in walk_tree(top, lambda: None):
+            _, before = manifest.advance_to(item.path)
+            status = item.status
             assert status is not None
             same = before is not None and (before.inode, before.changed) == (status.st_ino, status.st_ctime_ns)
-            if same and status.st_ctime_ns < listing.since:
-                self._walk_entries.append(found.path)
+            if same and status.st_ctime_ns < manifest.since:
+                self._walk_entries.append(item.path)
                 continue
-            self._walk_entries.append(found)
-            self._entries[found.path] = build_manifest_entry(found, status), len(self._entries)
+            self._walk_entries.append(item)
+            self._entries[item.path] = build_manifest_entry(item, status), len(self._entries)
             if stat.S_ISREG(status.st_mode) and status.st_ino not in cloned:
                 cloned.add(status.st_ino)
-                self._clone(found, len(self._entries) - 1)
+                self._clone(item, len(self._entries) - 1)
 
-    def _clone(self, found: WalkEntry, number: int) -> None:
-        file = os.open(found.name, READ_FLAGS, dir_fd=found.folder)
+    def _clone(self, item: WalkEntry, number: int) -> None:
+        fd = os.open(item.name, READ_FLAGS, dir_fd=item.folder)
         try:
-            reflink_file(file, self._clone_directory / str(number))
+            reflink_file(fd, self._clone_directory / str(number))
         finally:
-            os.close(file)
+            os.close(fd)
 
     def walk(self, moved: Callable[[], None]) -> Iterator[WalkEntry]:
-        for one in self._walk_entries:
-            yield WalkEntry(one, b"", -1, None) if isinstance(one, bytes) else one
+        for item in self._walk_entries:
+            yield WalkEntry(item, b"", -1, None) if isinstance(item, bytes) else item
 
-    def read_entry(self, found: WalkEntry) -> ManifestEntry:
-        return self._entries[found.path][0]
+    def read_entry(self, item: WalkEntry) -> ManifestEntry:
+        return self._entries[item.path][0]
 
     def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
         entry, number = self._entries[found.path]
         path = self._clone_directory / str(number)
         try:
-            file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
             raise ShoalError(
                 f"{os.fsdecode(found.path)!r} was not copied: its names changed at the wrong moment"
             ) from None
         path.unlink()
-        return file, entry
+        return fd, entry
 
 
-def reflink_file(file: int, path: Path) -> None:
+def reflink_file(fd: int, path: Path) -> None:
     """Create `path` as a reflink of the open file. Raises OSError if the file system does not support it."""
-    other = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    clone_fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     try:
-        fcntl.ioctl(other, _FICLONE, file)
+        fcntl.ioctl(clone_fd, _FICLONE, fd)
     finally:
-        os.close(other)
+        os.close(clone_fd)
 
 
-def supports_reflink(place: Path) -> bool:
-    """Return whether the file system that holds `place` supports reflinks."""
-    one, other = place / "one", place / "other"
-    one.write_bytes(bytes(4096))
-    file = os.open(one, os.O_RDONLY | os.O_CLOEXEC)
+def supports_reflink(directory: Path) -> bool:
+    """Return whether the file system that holds `directory` supports reflinks."""
+    source, clone = directory / "one", directory / "other"
+    source.write_bytes(bytes(4096))
+    fd = os.open(source, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        reflink_file(file, other)
+        reflink_file(fd, clone)
     except OSError as error:
         if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY, errno.EXDEV):
             raise
         return False
     finally:
-        os.close(file)
-        one.unlink()
-        other.unlink(missing_ok=True)
+        os.close(fd)
+        source.unlink()
+        clone.unlink(missing_ok=True)
     return True

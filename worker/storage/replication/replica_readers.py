@@ -21,15 +21,15 @@ class ReplicaReaders:
     async def open(self, name: str, since: datetime) -> AsyncIterator[Path]:
         """Lock the replica and yield its directory. Raises Unavailable if it is older than `since`, or if the read is interrupted."""
         async with self._replica_store.locks[name]:
-            kept = await self._replica_store.prepare_for_sync(name)
-            if kept is None or kept.taken < since:
+            metadata = await self._replica_store.prepare_for_sync(name)
+            if metadata is None or metadata.taken < since:
                 raise Unavailable(f"the copy of volume {name} is too old", ("volume", name))
             try:
-                async with asyncio.timeout(None) as limit:
-                    self._cancel_scopes[name] = limit
+                async with asyncio.timeout(None) as scope:
+                    self._cancel_scopes[name] = scope
                     yield self._replica_store.data_dir(name)
             except TimeoutError:
-                if not limit.expired():
+                if not scope.expired():
                     raise
                 raise Unavailable(f"the copy of volume {name} is needed for a task", ("volume", name)) from None
             finally:
@@ -37,6 +37,6 @@ class ReplicaReaders:
 
     def interrupt_unless(self, is_free: Callable[[str], bool]) -> None:
         """Interrupt the readers of every replica for which `is_free` returns False."""
-        for name, limit in self._cancel_scopes.items():
-            if not is_free(name) and not limit.expired():
-                limit.reschedule(asyncio.get_running_loop().time())
+        for name, scope in self._cancel_scopes.items():
+            if not is_free(name) and not scope.expired():
+                scope.reschedule(asyncio.get_running_loop().time())

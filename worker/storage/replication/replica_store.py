@@ -59,7 +59,7 @@ class SyncCommit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReplicaStore:
-    """Manages the replicas on disk. `former` returns a directory with older data that can seed a volume's replica, if any."""
+    """Manages the replicas on disk. `find_seed` returns a directory with older data that can seed a volume's replica, if any."""
 
     def __init__(self, folder: Path, former: Callable[[str], Path | None] = lambda name: None) -> None:
         self._directory = folder
@@ -69,18 +69,20 @@ class ReplicaStore:
         self.locks = KeyedLocks()  # serialize work on each replica
 
     async def load(self) -> None:
-        for place in [*self._directory.iterdir()] if self._directory.exists() else ():
-            if place.name.startswith("."):
-                await remove_tree(place)
+        for path in [*self._directory.iterdir()] if self._directory.exists() else ():
+            if path.name.startswith("."):
+                await remove_tree(path)
                 continue
-            if (moved := place / TRANSITION_DIR / "_data").exists():  # crashed during a promotion or demotion
-                moved.rename(place / _DATA_DIR)
-            await remove_tree(place / TRANSITION_DIR)
-            if (place / _DATA_DIR).exists():
-                self._replicas[place.name] = _read_metadata(place / _METADATA_FILE)
-                await remove_tree(*(run for run in self._sync_dirs(place.name) if not (run / _COMMIT_FILE).exists()))
+            if (moved := path / TRANSITION_DIR / "_data").exists():  # crashed during a promotion or demotion
+                moved.rename(path / _DATA_DIR)
+            await remove_tree(path / TRANSITION_DIR)
+            if (path / _DATA_DIR).exists():
+                self._replicas[path.name] = _read_metadata(path / _METADATA_FILE)
+                await remove_tree(
+                    *(sync_dir for sync_dir in self._sync_dirs(path.name) if not (sync_dir / _COMMIT_FILE).exists())
+                )
             else:
-                await remove_tree(place)
+                await remove_tree(path)
 
     def get_all(self) -> dict[str, ReplicaMetadata | None]:
         """Return the metadata of all replicas by volume name, with None for incomplete ones."""
@@ -94,11 +96,11 @@ class ReplicaStore:
 
         The caller must hold the volume's lock, for this method and for all that follow.
         """
-        for run in self._sync_dirs(name):
-            if (run / _COMMIT_FILE).exists():
-                await self._apply_sync(name, run)
+        for sync_dir in self._sync_dirs(name):
+            if (sync_dir / _COMMIT_FILE).exists():
+                await self._apply_sync(name, sync_dir)
             else:
-                await remove_tree(run)
+                await remove_tree(sync_dir)
         return self.get(name)
 
     async def prepare_for_sync(self, name: str) -> ReplicaMetadata | None:
@@ -120,26 +122,28 @@ class ReplicaStore:
         await self.recover(name)
         if name not in self._replicas:
             await self._seed_replica(name)
-        place = self._ensure_replica_dir(name)
-        room, listing = place / "room", place / "list"
-        await remove_tree(room)
-        room.mkdir()
-        async with start_scanner(place / _DATA_DIR, None, (), room, key, lambda part: None, timeless=True) as look:
-            await look.start_pass(listing)
-            await look.finish_pass()
-        await remove_tree(room)
-        with listing.open("rb") as file:
+        path = self._ensure_replica_dir(name)
+        scratch, manifest = path / "room", path / "list"
+        await remove_tree(scratch)
+        scratch.mkdir()
+        async with start_scanner(
+            path / _DATA_DIR, None, (), scratch, key, lambda segment: None, timeless=True
+        ) as scanner:
+            await scanner.start_pass(manifest)
+            await scanner.finish_pass()
+        await remove_tree(scratch)
+        with manifest.open("rb") as file:
             while chunk := await asyncio.to_thread(file.read, 1 << 20):
                 yield chunk
-        listing.unlink()
+        manifest.unlink()
 
     async def _seed_replica(self, name: str) -> None:
         """Seed a new replica from older local data, if it exists and fits on the disk, so that only the difference is transferred."""
-        data, former = self._ensure_replica_dir(name) / _DATA_DIR, self._find_seed_data(name)
-        if former is None:
+        data, seed = self._ensure_replica_dir(name) / _DATA_DIR, self._find_seed_data(name)
+        if seed is None:
             return
         try:
-            require_free_space(data, await asyncio.to_thread(disk_usage, former))
+            require_free_space(data, await asyncio.to_thread(disk_usage, seed))
         except NoSpace:
             return
         process = await asyncio.create_subprocess_exec(
@@ -150,7 +154,7 @@ class ReplicaStore:
             "-a",
             "--reflink=auto",
             "--",
-            f"{former}/.",
+            f"{seed}/.",
             f"{data}/",
             stderr=DEVNULL,
         )
@@ -161,101 +165,104 @@ class ReplicaStore:
                 process.kill()
                 await process.wait()
 
-    async def add_segment(self, name: str, run: str, number: int, size: int, chunks: AsyncIterator[bytes]) -> None:
+    async def add_segment(self, name: str, sync_id: str, number: int, size: int, chunks: AsyncIterator[bytes]) -> None:
         """Store a segment, or apply it immediately during the initial sync. Raises NoSpace."""
-        place = self._ensure_replica_dir(name)
-        folder = place / f"{_SYNC_DIR_PREFIX}{run}"
-        if not folder.exists():
+        path = self._ensure_replica_dir(name)
+        sync_dir = path / f"{_SYNC_DIR_PREFIX}{sync_id}"
+        if not sync_dir.exists():
             if number > 1 or name not in self._open_for_sync:
                 raise _interrupted_sync_error(name)
             await self.recover(name)
-            folder.mkdir(mode=0o700)
-        part = folder / str(number)
+            sync_dir.mkdir(mode=0o700)
+        segment = sync_dir / str(number)
         with translate_disk_full(f"a copy of volume {name}"):
-            require_free_space(place, size)
-            await _receive_file(part, size, chunks)
+            require_free_space(path, size)
+            await _receive_file(segment, size, chunks)
         if self.get(name) is None:
-            await run_child_job("take", folder=str(place / _DATA_DIR), part=str(part))
-            part.unlink()
+            await run_child_job("take", folder=str(path / _DATA_DIR), part=str(segment))
+            segment.unlink()
 
     async def commit(self, name: str, run: str, commit: SyncCommit) -> None:
         """Apply a fully received sync. Raises NoSpace before modifying the replica."""
-        place = self._ensure_replica_dir(name)
-        folder = place / f"{_SYNC_DIR_PREFIX}{run}"
-        if name not in self._open_for_sync or (commit.passes and commit.passes[-1] and not folder.exists()):
+        path = self._ensure_replica_dir(name)
+        sync_dir = path / f"{_SYNC_DIR_PREFIX}{run}"
+        if name not in self._open_for_sync or (commit.passes and commit.passes[-1] and not sync_dir.exists()):
             raise _interrupted_sync_error(name)
         with translate_disk_full(f"a copy of volume {name}"):
             if self.get(name) is None:
-                await asyncio.to_thread(_sync_filesystem, place / _DATA_DIR)
+                await asyncio.to_thread(_sync_filesystem, path / _DATA_DIR)
                 self._save_metadata(name, commit.kept)
-                await remove_tree(folder)
+                await remove_tree(sync_dir)
                 return
             if not commit.passes or not commit.passes[-1]:
                 self._save_metadata(name, commit.kept, durable=commit.kept.id != self._snapshot_id(name))
                 return
-            require_free_space(place, sum(part.stat().st_size for part in folder.iterdir()))
-            await asyncio.to_thread(_sync_filesystem, folder)
-            write_file(folder / _COMMIT_FILE, msgspec.json.encode(commit))
-            await self._apply_sync(name, folder)
+            require_free_space(path, sum(segment.stat().st_size for segment in sync_dir.iterdir()))
+            await asyncio.to_thread(_sync_filesystem, sync_dir)
+            write_file(sync_dir / _COMMIT_FILE, msgspec.json.encode(commit))
+            await self._apply_sync(name, sync_dir)
 
-    async def _apply_sync(self, name: str, run: Path) -> None:
-        commit = msgspec.json.decode((run / _COMMIT_FILE).read_bytes(), type=SyncCommit)
+    async def _apply_sync(self, name: str, sync_dir: Path) -> None:
+        commit = msgspec.json.decode((sync_dir / _COMMIT_FILE).read_bytes(), type=SyncCommit)
         if self.get(name) != commit.kept:
             await run_child_job(
-                "apply", folder=str(self._ensure_replica_dir(name) / _DATA_DIR), parts=str(run), passes=commit.passes
+                "apply",
+                folder=str(self._ensure_replica_dir(name) / _DATA_DIR),
+                parts=str(sync_dir),
+                passes=commit.passes,
             )
             self._save_metadata(name, commit.kept)
-        await remove_tree(run)
+        await remove_tree(sync_dir)
 
     def _snapshot_id(self, name: str) -> str:
-        kept = self.get(name)
-        return kept.id if kept else ""
+        metadata = self.get(name)
+        return metadata.id if metadata else ""
 
-    def _save_metadata(self, name: str, kept: ReplicaMetadata, *, durable: bool = True) -> None:
-        write_file(self._ensure_replica_dir(name) / _METADATA_FILE, msgspec.json.encode(kept), durable=durable)
-        self._replicas[name] = kept
+    def _save_metadata(self, name: str, metadata: ReplicaMetadata, *, durable: bool = True) -> None:
+        write_file(self._ensure_replica_dir(name) / _METADATA_FILE, msgspec.json.encode(metadata), durable=durable)
+        self._replicas[name] = metadata
 
-    async def adopt_volume(self, name: str, kept: ReplicaMetadata, move: Callable[[Path], Awaitable[None]]) -> None:
+    async def adopt_volume(self, name: str, metadata: ReplicaMetadata, move: Callable[[Path], Awaitable[None]]) -> None:
         """Turn a demoted volume into a replica. `move` moves the volume's directory to the given path.
 
         If a replica already exists, it is kept and the volume's data is discarded, because the primary computes its changes
         against that replica.
         """
-        is_known = name in self._replicas
-        place = self._directory / (f".{hex_id()[:16]}" if is_known else name)
-        place.mkdir(mode=0o700, parents=True, exist_ok=True)
-        await move(place / TRANSITION_DIR)
-        if is_known:
-            await remove_tree(place)
+        exists = name in self._replicas
+        path = self._directory / (f".{hex_id()[:16]}" if exists else name)
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        await move(path / TRANSITION_DIR)
+        if exists:
+            await remove_tree(path)
             return
-        write_file(place / _METADATA_FILE, msgspec.json.encode(kept))
-        os.rename(place / TRANSITION_DIR / "_data", place / _DATA_DIR)
-        self._replicas[name] = kept
-        await remove_tree(place / TRANSITION_DIR)
+        write_file(path / _METADATA_FILE, msgspec.json.encode(metadata))
+        os.rename(path / TRANSITION_DIR / "_data", path / _DATA_DIR)
+        self._replicas[name] = metadata
+        await remove_tree(path / TRANSITION_DIR)
 
     async def delete(self, name: str) -> None:
         """Delete the replica, if it exists."""
         if name in self._replicas:
-            grave = self._directory / f".{hex_id()[:16]}"
-            os.rename(self._directory / name, grave)
+            trash = self._directory / f".{hex_id()[:16]}"
+            os.rename(self._directory / name, trash)
             del self._replicas[name]
             self._open_for_sync.discard(name)
-            await remove_tree(grave)
+            await remove_tree(trash)
 
     def data_dir(self, name: str) -> Path:
         return self._directory / name / _DATA_DIR
 
     def _sync_dirs(self, name: str) -> list[Path]:
-        place = self._directory / name
-        return sorted(place.glob(f"{_SYNC_DIR_PREFIX}*")) if place.exists() else []
+        path = self._directory / name
+        return sorted(path.glob(f"{_SYNC_DIR_PREFIX}*")) if path.exists() else []
 
     def _ensure_replica_dir(self, name: str) -> Path:
-        place = self._directory / name
-        if not (place / _DATA_DIR).exists():
-            (place / _DATA_DIR).mkdir(parents=True, mode=0o755)
-            place.chmod(0o700)
+        path = self._directory / name
+        if not (path / _DATA_DIR).exists():
+            (path / _DATA_DIR).mkdir(parents=True, mode=0o755)
+            path.chmod(0o700)
             self._replicas[name] = None
-        return place
+        return path
 
 
 def _interrupted_sync_error(name: str) -> Conflict:
@@ -269,8 +276,8 @@ def _read_metadata(path: Path) -> ReplicaMetadata | None:
         return None
 
 
-def _sync_filesystem(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+def _sync_filesystem(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         syncfs(descriptor)
     finally:
@@ -279,14 +286,14 @@ def _sync_filesystem(folder: Path) -> None:
 
 async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> None:
     """Write the chunks to a temporary file and rename it to `path`. Raises Unavailable unless exactly `size` bytes arrive."""
-    aside = path.with_suffix(".new")
-    file = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+    temp = path.with_suffix(".new")
+    fd = os.open(temp, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         async for chunk in chunks:
-            await run_in_thread_shielded(write_all, file, chunk)
+            await run_in_thread_shielded(write_all, fd, chunk)
             size -= len(chunk)
     finally:
-        os.close(file)
+        os.close(fd)
     if size:
         raise Unavailable("the connection broke off")
-    aside.rename(path)
+    temp.rename(path)

@@ -54,12 +54,11 @@ async def _no_wait(name: str = "") -> None:
 
 class VolumeReplicator:
     """Replicates, promotes and demotes this node's volumes.
-
     `node_id` returns the current node ID, which changes when the node joins another cluster. `changed` is set when the result of
     `states` may have changed.
-
-    Two callbacks connect it to fencing (worker/storage/fencing). Periodic syncs start only after `counted` returns, when tasks have
-    deadlines. A replica is promoted only after `free` returns, when this node's promises to the old primary have expired.
+    Two callbacks connect it to fencing (worker/storage/fencing). Periodic syncs start only after `wait_for_lease` returns, when
+    tasks have deadlines. A replica is promoted only after `wait_until_promotable` returns, when this node's promises to the old
+    primary have expired.
     """
 
     def __init__(
@@ -98,47 +97,47 @@ class VolumeReplicator:
             self._replica_store, self._replica_placement, self._placements_changed, self.changed.set
         ).routes()
 
-    def set_desired(self, homes: Mapping[str, VolumeHome], tasks: Mapping[str, Task] | None = None) -> None:
-        """Apply this node's assignments. The keys of `homes` are ignored. `tasks`, keyed by ID, declare the volumes' hooks."""
+    def set_desired(self, placements: Mapping[str, VolumeHome], tasks: Mapping[str, Task] | None = None) -> None:
+        """Apply this node's assignments. The keys of `placements` are ignored. `tasks`, keyed by ID, declare the volumes' hooks."""
         self._tasks = tasks or {}
-        self._placements = {home.spec.name: home for home in homes.values()}
+        self._placements = {placement.spec.name: placement for placement in placements.values()}
         self.replica_readers.interrupt_unless(
-            lambda name: (home := self._replica_placement(name)) is not None and not home.closed
+            lambda name: (placement := self._replica_placement(name)) is not None and not placement.closed
         )
         self._reconcile_needed.set()
         self._placements_changed.fire(None)
 
     def states(self) -> Mapping[str, VolumeState]:
         """Return, by name, the state of each volume that has a placement or local data. Volumes without local data get defaults."""
-        notes, kept = self._engine.volumes.epoch_records(), self._replica_store.get_all()
+        records, replicas = self._engine.volumes.epoch_records(), self._replica_store.get_all()
         aside: dict[str, list[str]] = {}
-        for name, note in notes.items():
-            if note.former:
-                aside.setdefault(note.former, []).append(name)
-        here = {name for name, note in notes.items() if not note.former}
+        for name, record in records.items():
+            if record.former:
+                aside.setdefault(record.former, []).append(name)
+        local = {name for name, record in records.items() if not record.former}
         return {
             name: self._volume_state(name, sorted(aside.get(name, ())))
-            for name in {*self._placements, *here, *kept, *aside}
+            for name in {*self._placements, *local, *replicas, *aside}
         }
 
     def _volume_state(self, name: str, aside: list[str]) -> VolumeState:
-        note, kept = self._engine.volumes.epoch_records().get(name), self._replica_store.get(name)
+        record, replica = self._engine.volumes.epoch_records().get(name), self._replica_store.get(name)
         state = VolumeState(aside=aside, trouble=self._errors.get(name, ""))
-        if kept is not None:
-            return replace(state, number=kept.number, taken=kept.taken, size=kept.size)
-        if note is not None and not note.former:
-            return replace(state, number=note.number, size=self._sizes.get(name, 0))
+        if replica is not None:
+            return replace(state, number=replica.number, taken=replica.taken, size=replica.size)
+        if record is not None and not record.former:
+            return replace(state, number=record.number, size=self._sizes.get(name, 0))
         return state
 
     def collect_metrics(self) -> MetricsPage:
-        made, paused = (
+        page, paused = (
             MetricsPage("shoal_volume_"),
             [((name,), seconds) for name, seconds in self._frozen_seconds.items()],
         )
-        made.counters(
+        page.counters(
             "paused_seconds", "For how long containers stood still for copies of the volume", ("volume",), paused
         )
-        return made
+        return page
 
     # -- promotion
 
@@ -146,76 +145,81 @@ class VolumeReplicator:
         """Wait until a task may use these volumes on this node, or raise Unavailable. Volumes without a placement are always ready."""
         await self._loaded.wait()
         for name in names:
-            if home := self._placements.get(name):
-                await self._ensure_volume_ready(home)
+            if placement := self._placements.get(name):
+                await self._ensure_volume_ready(placement)
 
-    async def _ensure_volume_ready(self, home: VolumeHome) -> None:
-        name = home.spec.name
-        if home.node_id != self._node_id():
+    async def _ensure_volume_ready(self, placement: VolumeHome) -> None:
+        name = placement.spec.name
+        if placement.node_id != self._node_id():
             raise Unavailable(f"volume {name} is at home on another node", ("volume", name))
-        if home.closed:
+        if placement.closed:
             raise Unavailable(f"volume {name} moves to another node just now", ("volume", name))
-        note = self._engine.volumes.epoch_records().get(name)
-        if note is None or note.number != home.number or note.given:  # skip the lock otherwise: a sync may hold it
-            await self._become_primary(home)
+        record = self._engine.volumes.epoch_records().get(name)
+        # skip the lock otherwise: a sync may hold it
+        if record is None or record.number != placement.number or record.given:
+            await self._become_primary(placement)
 
-    def _needs_promotion(self, home: VolumeHome) -> bool:
+    def _needs_promotion(self, placement: VolumeHome) -> bool:
         """Return whether this node is the primary but its volume does not hold this epoch's data yet, and must not be replicated."""
-        note = self._engine.volumes.epoch_records().get(home.spec.name)
+        record = self._engine.volumes.epoch_records().get(placement.spec.name)
         is_older = (
-            note.number < home.number if note is not None else self._replica_store.get(home.spec.name) is not None
+            record.number < placement.number
+            if record is not None
+            else self._replica_store.get(placement.spec.name) is not None
         )
-        return home.node_id == self._node_id() and is_older
+        return placement.node_id == self._node_id() and is_older
 
     async def _retry_promotion(self, name: str) -> None:
         """Retry promotion without waiting for a task: a stopped service's volume must still be backed up, replicated and moved."""
-        while (home := self._placements.get(name)) is not None and self._needs_promotion(home):
+        while (placement := self._placements.get(name)) is not None and self._needs_promotion(placement):
             try:
-                await self._become_primary(home)
+                await self._become_primary(placement)
                 self._record_error(name, "")
             except (ShoalError, OSError) as error:
                 self._record_error(name, str(error))
-            await asyncio.sleep(_RETRY_DELAY if self._needs_promotion(home) else 0)
+            await asyncio.sleep(_RETRY_DELAY if self._needs_promotion(placement) else 0)
 
-    async def _become_primary(self, home: VolumeHome) -> None:
+    async def _become_primary(self, placement: VolumeHome) -> None:
         """Make the newest local data, whether the replica or the existing volume, the volume of the current epoch."""
-        name = home.spec.name
+        name = placement.spec.name
         async with self._locks[name], self._replica_store.locks[name]:
-            note = self._engine.volumes.epoch_records().get(name)
-            if note is not None and note.number == home.number:
-                self._engine.volumes.record_epoch(name, home.number)
+            record = self._engine.volumes.epoch_records().get(name)
+            if record is not None and record.number == placement.number:
+                self._engine.volumes.record_epoch(name, placement.number)
                 return
-            kept = await self._replica_store.recover(name)
-            if kept is not None and (note is None or note.number < kept.number):
+            replica = await self._replica_store.recover(name)
+            if replica is not None and (record is None or record.number < replica.number):
                 await self._wait_until_promotable(name)
-                await self._promote_replica(home, kept)
+                await self._promote_replica(placement, replica)
             elif self._volume_exists(name):
-                self._engine.volumes.record_epoch(name, home.number)
+                self._engine.volumes.record_epoch(name, placement.number)
                 await self._replica_store.delete(name)  # the replica is older than the volume, or incomplete
         self.changed.set()
 
-    async def _promote_replica(self, home: VolumeHome, kept: ReplicaMetadata) -> None:
-        name = home.spec.name
+    async def _promote_replica(self, placement: VolumeHome, replica: ReplicaMetadata) -> None:
+        name = placement.spec.name
         if self._volume_exists(name):
             await release_volume(self._engine, name)
-            await self._engine.volumes.set_aside(name, home.number)
-        await self._engine.volumes.create_from_replica(name, self._replica_store.data_dir(name), kept.labels)
+            await self._engine.volumes.set_aside(name, placement.number)
+        await self._engine.volumes.create_from_replica(name, self._replica_store.data_dir(name), replica.labels)
         await self._replica_store.delete(name)
-        log.info("a copy is the volume now", volume=name, home=home.number, taken=kept.taken.isoformat())
+        log.info("a copy is the volume now", volume=name, home=placement.number, taken=replica.taken.isoformat())
 
     def _volume_exists(self, name: str) -> bool:
         return any(info.name == name for info in self._engine.volumes.list())
 
     def _primary_epoch(self, name: str) -> int:
-        home = self._placements.get(name)
-        return home.number if home is not None and home.node_id == self._node_id() else 0
+        placement = self._placements.get(name)
+        return placement.number if placement is not None and placement.node_id == self._node_id() else 0
 
     def _find_seed_data(self, name: str) -> Path | None:
         """Return the volume's most recently set-aside data, if any. Much of it may still match, so it can seed a new replica."""
-        former = [
-            (note.number, aside) for aside, note in self._engine.volumes.epoch_records().items() if note.former == name
+        candidates = [
+            (record.number, aside)
+            for aside, record in self._engine.volumes.epoch_records().items()
+            if record.former == name
         ]
-        return Path(self._engine.volumes.get(max(former)[1]).mountpoint) if former else None
+        return Path(self._engine.volumes.get(max(candidates)[1]).mountpoint) if candidates else None
 
     def require_primary(self, name: str, node_id: str) -> None:
         """Raise Forbidden unless `node_id` is the volume's primary and this node is one of its replicas."""
@@ -223,50 +227,54 @@ class VolumeReplicator:
 
     def _replica_placement(self, name: str) -> VolumeHome | None:
         """Return the volume's placement if this node should hold a replica of it."""
-        home = self._placements.get(name)
-        return home if home is not None and self._is_replica_node(home) else None
+        placement = self._placements.get(name)
+        return placement if placement is not None and self._is_replica_node(placement) else None
 
-    def _is_replica_node(self, home: VolumeHome) -> bool:
-        own = self._node_id()
-        return home.node_id != own and own in (*home.copies, home.moving)
+    def _is_replica_node(self, placement: VolumeHome) -> bool:
+        local_id = self._node_id()
+        return placement.node_id != local_id and local_id in (*placement.copies, placement.moving)
 
     # -- sending
 
     async def run_final_sync(self, name: str, node_id: str) -> None:
         """Run the final sync of a planned move to `node_id`, after all tasks have stopped using the volume. Raises ShoalError."""
-        home = self._placements.get(name)
-        if home is None:
+        placement = self._placements.get(name)
+        if placement is None:
             raise Unavailable(f"volume {name} has no home", ("volume", name))
-        if self._needs_promotion(home):
+        if self._needs_promotion(placement):
             raise Unavailable(f"volume {name} has not taken its place here yet", ("volume", name))
-        began = datetime.now(UTC)
-        sent = await self._sync_replicas(home, [node_id], awaited=True)
-        if node_id in sent.failed:
-            raise Unavailable(describe_errors(sent.failed[node_id]))
-        self._engine.volumes.record_epoch(name, home.number, VolumeHandover(node_id, home.number + 1, began))
+        started = datetime.now(UTC)
+        result = await self._sync_replicas(placement, [node_id], awaited=True)
+        if node_id in result.failed:
+            raise Unavailable(describe_errors(result.failed[node_id]))
+        self._engine.volumes.record_epoch(
+            name, placement.number, VolumeHandover(node_id, placement.number + 1, started)
+        )
 
-    async def _sync_replicas(self, home: VolumeHome, node_ids: Sequence[str], *, awaited: bool = False) -> SyncResult:
-        name, peers = home.spec.name, self._engine.sharing.peers
-        nodes = [ReplicaClient(peers, id, home.addresses.get(id, ""), name) for id in node_ids]
-        sender = VolumeSync(self._engine, home, nodes, lambda: self._tasks, self._last_syncs.get(name), awaited=awaited)
-        turn = nullcontext() if awaited else self._sync_slots  # a move must not queue behind other volumes
-        async with self._locks[name], turn, peers.use():
+    async def _sync_replicas(
+        self, placement: VolumeHome, node_ids: Sequence[str], *, awaited: bool = False
+    ) -> SyncResult:
+        name, peers = placement.spec.name, self._engine.sharing.peers
+        nodes = [ReplicaClient(peers, id, placement.addresses.get(id, ""), name) for id in node_ids]
+        sync = VolumeSync(
+            self._engine, placement, nodes, lambda: self._tasks, self._last_syncs.get(name), awaited=awaited
+        )
+        slot = nullcontext() if awaited else self._sync_slots  # a move must not queue behind other volumes
+        async with self._locks[name], slot, peers.use():
             try:
-                sent = await sender.run()
+                result = await sync.run()
             finally:
-                self._frozen_seconds[name] += sender.frozen_seconds
-                pause = max(
-                    sender.frozen_seconds * _FREEZE_COOLDOWN_FACTOR, sender.hook_seconds * _HOOK_COOLDOWN_FACTOR
-                )
-                self._cooldown_until[name] = time.monotonic() + pause
-        self._last_syncs[name], self._sizes[name] = sent, sent.size
-        return sent
+                self._frozen_seconds[name] += sync.frozen_seconds
+                cooldown = max(sync.frozen_seconds * _FREEZE_COOLDOWN_FACTOR, sync.hook_seconds * _HOOK_COOLDOWN_FACTOR)
+                self._cooldown_until[name] = time.monotonic() + cooldown
+        self._last_syncs[name], self._sizes[name] = result, result.size
+        return result
 
     def consistent_replicas(self, name: str) -> Sequence[tuple[str, str]]:
         """Return the ID and address of each node that receives crash-consistent replicas of the volume from this node."""
-        home = self._placements.get(name)
-        addresses = home.addresses if home and home.spec.pause else {}
-        return [(id, addresses[id]) for id in self._sync_destinations(home) if id in addresses]
+        placement = self._placements.get(name)
+        addresses = placement.addresses if placement and placement.spec.pause else {}
+        return [(id, addresses[id]) for id in self._sync_destinations(placement) if id in addresses]
 
     @asynccontextmanager
     async def pin_replica(self, name: str, node_id: str) -> AsyncIterator[None]:
@@ -287,8 +295,8 @@ class VolumeReplicator:
 
         Raises Unavailable.
         """
-        home = self._placements.get(name)
-        spec = home.spec if home and home.node_id == self._node_id() else VolumeHomeSpec(name=name)
+        placement = self._placements.get(name)
+        spec = placement.spec if placement and placement.node_id == self._node_id() else VolumeHomeSpec(name=name)
         async with (
             self._locks[name] if spec.before or spec.behind else nullcontext(),
             copy_hooks(self._engine, spec, self._tasks),
@@ -303,14 +311,14 @@ class VolumeReplicator:
         async with asyncio.TaskGroup() as group:
             group.create_task(supervise("sizes of volumes", self._poll_sizes), name="sizes of volumes")
             senders: dict[str, asyncio.Task[None]] = {}
-            settlers: dict[str, asyncio.Task[None]] = {}
+            promotions: dict[str, asyncio.Task[None]] = {}
             while True:
                 self._reconcile_needed.clear()
-                settlers = {name: task for name, task in settlers.items() if not task.done()}
-                for name, home in self._placements.items():
-                    if name not in settlers and self._needs_promotion(home):
-                        settlers[name] = group.create_task(self._retry_promotion(name), name=f"home of volume {name}")
-                sending = {name for name, home in self._placements.items() if self._sync_destinations(home)}
+                promotions = {name: task for name, task in promotions.items() if not task.done()}
+                for name, placement in self._placements.items():
+                    if name not in promotions and self._needs_promotion(placement):
+                        promotions[name] = group.create_task(self._retry_promotion(name), name=f"home of volume {name}")
+                sending = {name for name, placement in self._placements.items() if self._sync_destinations(placement)}
                 for name in senders.keys() - sending:
                     senders.pop(name).cancel()
                 for name in sending - senders.keys():
@@ -319,110 +327,116 @@ class VolumeReplicator:
                     event.set()
                 await wait_event(_RETRY_DELAY if await self._clean_up() else None, self._reconcile_needed)
 
-    def _sync_destinations(self, home: VolumeHome | None) -> list[str]:
+    def _sync_destinations(self, placement: VolumeHome | None) -> list[str]:
         """Return the IDs of the nodes that this node should replicate the volume to."""
-        if home is None or home.node_id != self._node_id() or home.closed:
+        if placement is None or placement.node_id != self._node_id() or placement.closed:
             return []
-        return [*dict.fromkeys(id for id in (*home.copies, home.moving) if id and id != home.node_id)]
+        return [*dict.fromkeys(id for id in (*placement.copies, placement.moving) if id and id != placement.node_id)]
 
     async def _run_sync_loop(self, name: str) -> None:
         """Sync the volume periodically.
 
         A new replica is synced as soon as the freeze budget allows. The destination of a move is synced immediately.
         """
-        nudge = self._sync_wakeups[name] = asyncio.Event()
+        wakeup = self._sync_wakeups[name] = asyncio.Event()
         await self._wait_for_lease()
         while True:
-            nudge.clear()
-            home, began, rest = self._placements.get(name), time.monotonic(), SYNC_INTERVAL
-            moving = home.moving if home else ""
-            others = [id for id in self._sync_destinations(home) if id != self._pinned_replicas.get(name)]
-            if not self._volume_exists(name) or (home and self._needs_promotion(home)):
-                rest = _RETRY_DELAY
-            elif home and others:
-                self._record_error(name, trouble := await self._try_sync(home, others))
-                rest = _RETRY_DELAY if trouble and moving else rest  # a move is waiting
-            due = began + max(rest, _SYNC_SPACING_FACTOR * (time.monotonic() - began))
-            while (left := max(due, self._cooldown_until.get(name, 0.0)) - time.monotonic()) > 0:
-                await wait_event(left, nudge)
-                nudge.clear()
-                home = self._placements.get(name)
-                if {*self._sync_destinations(home)} - {*others}:
+            wakeup.clear()
+            placement, started, delay = self._placements.get(name), time.monotonic(), SYNC_INTERVAL
+            moving = placement.moving if placement else ""
+            node_ids = [id for id in self._sync_destinations(placement) if id != self._pinned_replicas.get(name)]
+            if not self._volume_exists(name) or (placement and self._needs_promotion(placement)):
+                delay = _RETRY_DELAY
+            elif placement and node_ids:
+                self._record_error(name, error := await self._try_sync(placement, node_ids))
+                delay = _RETRY_DELAY if error and moving else delay  # a move is waiting
+            due = started + max(delay, _SYNC_SPACING_FACTOR * (time.monotonic() - started))
+            while (remaining := max(due, self._cooldown_until.get(name, 0.0)) - time.monotonic()) > 0:
+                await wait_event(remaining, wakeup)
+                wakeup.clear()
+                placement = self._placements.get(name)
+                if {*self._sync_destinations(placement)} - {*node_ids}:
                     due = 0.0
-                if home and home.moving and home.moving != moving:
+                if placement and placement.moving and placement.moving != moving:
                     due = self._cooldown_until[name] = 0.0  # a move is waiting, and the tasks stop soon anyway
 
-    async def _try_sync(self, home: VolumeHome, others: Sequence[str]) -> str:
+    async def _try_sync(self, placement: VolumeHome, node_ids: Sequence[str]) -> str:
         """Sync the replicas. Return an error message, or "" if all of them were updated."""
         try:
-            sent = await self._sync_replicas(home, others)
+            result = await self._sync_replicas(placement, node_ids)
         except (ShoalError, OSError) as error:
             return str(error)
-        return "; ".join(f"no copy on node {id}: {describe_errors(error)}" for id, error in sent.failed.items())
+        return "; ".join(f"no copy on node {id}: {describe_errors(error)}" for id, error in result.failed.items())
 
-    def _record_error(self, name: str, trouble: str) -> None:
-        if trouble and trouble != self._errors.get(name):
-            log.warning("a volume was not copied", volume=name, error=trouble)
-        self._errors[name] = trouble
+    def _record_error(self, name: str, error: str) -> None:
+        if error and error != self._errors.get(name):
+            log.warning("a volume was not copied", volume=name, error=error)
+        self._errors[name] = error
         self.changed.set()
 
     async def _clean_up(self) -> bool:
         """Demote volumes from earlier epochs and delete unneeded replicas. Return whether anything must be retried."""
-        waits = False
-        for name, home in self._placements.items():
+        retry = False
+        for name, placement in self._placements.items():
             try:
-                await self._clean_up_volume(name, home)
+                await self._clean_up_volume(name, placement)
             except (ShoalError, OSError) as error:
                 self._record_error(name, str(error))
-                waits = True
-        return waits
+                retry = True
+        return retry
 
-    async def _clean_up_volume(self, name: str, home: VolumeHome) -> None:
-        if home.node_id == self._node_id():
+    async def _clean_up_volume(self, name: str, placement: VolumeHome) -> None:
+        if placement.node_id == self._node_id():
             if (
                 self._volume_exists(name)
                 and name not in self._engine.volumes.epoch_records()
                 and self._replica_store.get(name) is None
             ):
-                self._engine.volumes.record_epoch(name, home.number)  # the volume predates its placement
+                self._engine.volumes.record_epoch(name, placement.number)  # the volume predates its placement
                 self.changed.set()
             return
-        note = self._engine.volumes.epoch_records().get(name)
-        if note is not None and note.number < home.number:
+        record = self._engine.volumes.epoch_records().get(name)
+        if record is not None and record.number < placement.number:
             async with self._locks[name], self._replica_store.locks[name]:
-                await self._demote(name, home)
+                await self._demote(name, placement)
             self._record_error(name, "")
-        if name in self._replica_store.get_all() and not self._is_replica_node(home):
+        if name in self._replica_store.get_all() and not self._is_replica_node(placement):
             async with self._replica_store.locks[name]:
-                kept = self._replica_store.get(name)
-                if kept is None or kept.number <= home.number:
+                replica = self._replica_store.get(name)
+                if replica is None or replica.number <= placement.number:
                     await self._replica_store.delete(name)
                     self.changed.set()
 
-    async def _demote(self, name: str, home: VolumeHome) -> None:
+    async def _demote(self, name: str, placement: VolumeHome) -> None:
         """Turn a former primary's volume into a replica if the new primary received all of its data. Otherwise, set it aside."""
         volumes = self._engine.volumes
         await release_volume(self._engine, name)
-        given = volumes.epoch_records()[name].given
+        handover = volumes.epoch_records()[name].given
         if (
-            given is None
-            or (given.to, given.number) != (home.node_id, home.number)
-            or has_writer_since(self._engine, name, given.at)
+            handover is None
+            or (handover.to, handover.number) != (placement.node_id, placement.number)
+            or has_writer_since(self._engine, name, handover.at)
         ):
-            aside = await volumes.set_aside(name, home.number)
+            aside = await volumes.set_aside(name, placement.number)
             log.warning("a volume of an earlier home was set aside", volume=name, aside=aside)
             return
         labels, size = labels_for_replica(volumes.get(name)), self._sizes.get(name, 0)
-        kept = ReplicaMetadata(id=hex_id()[:16], number=given.number - 1, taken=given.at, size=size, labels=labels)
-        await self._replica_store.adopt_volume(name, kept, lambda place: volumes.move_out(name, place))
+        metadata = ReplicaMetadata(
+            id=hex_id()[:16], number=handover.number - 1, taken=handover.at, size=size, labels=labels
+        )
+        await self._replica_store.adopt_volume(name, metadata, lambda path: volumes.move_out(name, path))
 
     async def _poll_sizes(self) -> None:
         """Periodically measure the volumes that have no replicas. Syncs report the sizes of the others."""
         while True:
-            for name, home in self._placements.items():
-                if home.node_id == self._node_id() and not self._sync_destinations(home) and self._volume_exists(name):
-                    folder = Path(self._engine.volumes.get(name).mountpoint)
-                    size = await asyncio.to_thread(disk_usage, folder)
+            for name, placement in self._placements.items():
+                if (
+                    placement.node_id == self._node_id()
+                    and not self._sync_destinations(placement)
+                    and self._volume_exists(name)
+                ):
+                    directory = Path(self._engine.volumes.get(name).mountpoint)
+                    size = await asyncio.to_thread(disk_usage, directory)
                     if size != self._sizes.get(name):
                         self._sizes[name] = size
                         self.changed.set()

@@ -50,13 +50,13 @@ class ScanResult(NamedTuple):
 
 
 class VolumeScanner:
-    """Performs one pass. `known` is the volume's previous manifest, and `others` are the replicas' manifests."""
+    """Performs one pass. `previous` is the volume's previous manifest, and `others` are the replicas' manifests."""
 
     def __init__(self, source: ScanSource, known: Path | None, others: Sequence[Path], spool: SegmentWriter) -> None:
         self._source = source
         self._previous_manifest = ManifestReader(known)
         self._replica_manifests = [ManifestReader(other) for other in others if other != known]
-        self._replica_has_previous = known in others  # at least one replica matches `known`
+        self._replica_has_previous = known in others  # at least one replica matches `previous`
         self._segments = spool
         self._since = 0
         self._is_consistent = True
@@ -73,7 +73,7 @@ class VolumeScanner:
 
         `sync` is a descriptor whose file system is synced first. `timeless` means that its timestamps do not reveal all writes.
         """
-        began, ahead, steps = time.monotonic(), _wall_clock_offset(), self._segments.step_count
+        started, offset, steps = time.monotonic(), _wall_clock_offset(), self._segments.step_count
         self._since = self._previous_manifest.since
         if sync is not None:
             self._since = time.time_ns() - _TIMESTAMP_SLACK_NS
@@ -82,14 +82,16 @@ class VolumeScanner:
             self._since = 0
         self._fingerprinter = BlockFingerprinter(key)
         self._manifest_writer = ManifestWriter(new, key)
-        for found in self._source.walk(self._mark_inconsistent):
-            self._visit(found)
+        for item in self._source.walk(self._mark_inconsistent):
+            self._visit(item)
         self._advance_manifests(None)
         self._leave_directories(None)
         self._segments.flush()
-        if abs(_wall_clock_offset() - ahead) > _CLOCK_STEP_THRESHOLD_NS:
+        if abs(_wall_clock_offset() - offset) > _CLOCK_STEP_THRESHOLD_NS:
             self._since, self._is_consistent = 0, False
-        return ScanResult(self._segments.step_count - steps, self._is_consistent, self._size, time.monotonic() - began)
+        return ScanResult(
+            self._segments.step_count - steps, self._is_consistent, self._size, time.monotonic() - started
+        )
 
     def close(self) -> None:
         """Finalize the manifest and flush it to disk."""
@@ -98,78 +100,78 @@ class VolumeScanner:
     def _mark_inconsistent(self) -> None:
         self._is_consistent = False
 
-    def _visit(self, found: WalkEntry) -> None:
-        known, theirs = self._advance_manifests(found.path)
-        self._leave_directories(found.path)
+    def _visit(self, item: WalkEntry) -> None:
+        previous, remotes = self._advance_manifests(item.path)
+        self._leave_directories(item.path)
         try:
-            entry = self._scan_entry(found, known, theirs)
+            entry = self._scan_entry(item, previous, remotes)
         except OSError as error:
             if error.errno not in _FILE_REPLACED_ERRNOS:
                 raise
             self._is_consistent = False
-            self._mark_parent_dirty(found.path)
-            self._segments.add(Gone(found.path))
+            self._mark_parent_dirty(item.path)
+            self._segments.add(Gone(item.path))
             return
         self._size += entry.size
         self._is_consistent = self._is_consistent and entry.changed < self._since
         self._manifest_writer.add(entry)
 
     def _scan_entry(
-        self, found: WalkEntry, known: ManifestEntry | None, theirs: Sequence[ManifestEntry | None]
+        self, item: WalkEntry, previous: ManifestEntry | None, remotes: Sequence[ManifestEntry | None]
     ) -> ManifestEntry:
-        first = self._find_hardlink_source(found, known)
-        entry = known if known is not None and self._is_unchanged(known, first, found.status) else None
+        first = self._find_hardlink_source(item, previous)
+        entry = previous if previous is not None and self._is_unchanged(previous, first, item.status) else None
         if (
             entry is not None
             and self._replica_has_previous
             and not (self._replica_manifests or first or entry.is_directory)
         ):
             return entry  # fast path for unchanged files
-        is_file = entry.is_file if entry is not None else not first and _is_regular_file(found)
+        is_file = entry.is_file if entry is not None else not first and _is_regular_file(item)
         if is_file and (
-            entry is None or any(not their or their.marks != entry.marks or their.first for their in theirs)
+            entry is None or any(not remote or remote.marks != entry.marks or remote.first for remote in remotes)
         ):
-            return self._diff_file(found, theirs)
+            return self._diff_file(item, remotes)
         if entry is None:
-            entry = replace(self._source.read_entry(found), first=first)
+            entry = replace(self._source.read_entry(item), first=first)
         if entry.is_directory:
-            self._enter_directory(entry, theirs)
+            self._enter_directory(entry, remotes)
         else:
-            self._diff_metadata(entry, theirs)
+            self._diff_metadata(entry, remotes)
         return entry
 
-    def _is_unchanged(self, known: ManifestEntry, first: bytes, status: os.stat_result | None) -> bool:
+    def _is_unchanged(self, previous: ManifestEntry, first: bytes, status: os.stat_result | None) -> bool:
         if status is None:
             return True
-        same = (known.inode, known.changed, known.first) == (status.st_ino, status.st_ctime_ns, first)
-        return same and known.changed < self._previous_manifest.since
+        same = (previous.inode, previous.changed, previous.first) == (status.st_ino, status.st_ctime_ns, first)
+        return same and previous.changed < self._previous_manifest.since
 
-    def _find_hardlink_source(self, found: WalkEntry, known: ManifestEntry | None) -> bytes:
+    def _find_hardlink_source(self, item: WalkEntry, previous: ManifestEntry | None) -> bytes:
         """Return the path at which the walk first saw this inode, or b"" if this is the first."""
-        if found.status is None:
-            return known.first if known is not None else b""
-        if found.status.st_nlink == 1 or not _is_regular_file(found):
+        if item.status is None:
+            return previous.first if previous is not None else b""
+        if item.status.st_nlink == 1 or not _is_regular_file(item):
             return b""
-        first = self._hardlink_sources.setdefault((found.status.st_dev, found.status.st_ino), found.path)
-        return first if first != found.path else b""
+        first = self._hardlink_sources.setdefault((item.status.st_dev, item.status.st_ino), item.path)
+        return first if first != item.path else b""
 
     # -- comparison with the replicas
 
     def _advance_manifests(self, path: bytes | None) -> tuple[ManifestEntry | None, list[ManifestEntry | None]]:
         """Return the previous entry for `path` and each replica's entry. Emit removals for the replica entries that were skipped."""
-        passed, known = self._previous_manifest.advance_to(path)
-        theirs = []
+        skipped, previous = self._previous_manifest.advance_to(path)
+        remotes = []
         if self._replica_has_previous:
-            theirs.append(known)
-            self._emit_removals(passed)
-        for other in self._replica_manifests:
-            passed, their = other.advance_to(path)
-            theirs.append(their)
-            self._emit_removals(passed)
-        return known, theirs
+            remotes.append(previous)
+            self._emit_removals(skipped)
+        for manifest in self._replica_manifests:
+            skipped, remote = manifest.advance_to(path)
+            remotes.append(remote)
+            self._emit_removals(skipped)
+        return previous, remotes
 
-    def _emit_removals(self, passed: Sequence[ManifestEntry]) -> None:
-        for entry in passed:
+    def _emit_removals(self, skipped: Sequence[ManifestEntry]) -> None:
+        for entry in skipped:
             if not self._last_removed_path or not entry.path.startswith(self._last_removed_path + b"/"):
                 self._last_removed_path = entry.path
                 self._mark_parent_dirty(entry.path)
@@ -182,23 +184,23 @@ class VolumeScanner:
         self._mark_parent_dirty(entry.path)
         self._segments.add(Made(_strip_manifest_fields(entry), anew))
 
-    def _diff_metadata(self, entry: ManifestEntry, theirs: Sequence[ManifestEntry | None]) -> None:
+    def _diff_metadata(self, entry: ManifestEntry, remotes: Sequence[ManifestEntry | None]) -> None:
         """Emit the steps for a link, a special file, or a regular file whose content is unchanged."""
         if (
-            any(their is None or _immutable_attributes(their) != _immutable_attributes(entry) for their in theirs)
+            any(remote is None or _immutable_attributes(remote) != _immutable_attributes(entry) for remote in remotes)
             or entry.first in self._recreated_files
         ):
             self._emit_create(entry)
-        elif entry.first or all(their is not None and their.metadata() == entry.metadata() for their in theirs):
+        elif entry.first or all(remote is not None and remote.metadata() == entry.metadata() for remote in remotes):
             return
         if not entry.first:
             self._segments.add(Finished(_strip_manifest_fields(entry)))
 
-    def _enter_directory(self, entry: ManifestEntry, theirs: Sequence[ManifestEntry | None]) -> None:
-        if any(their is None or not their.is_directory for their in theirs):
+    def _enter_directory(self, entry: ManifestEntry, remotes: Sequence[ManifestEntry | None]) -> None:
+        if any(remote is None or not remote.is_directory for remote in remotes):
             self._emit_create(entry)
         self._directory_stack.append(
-            (entry, any(their is None or their.metadata() != entry.metadata() for their in theirs))
+            (entry, any(remote is None or remote.metadata() != entry.metadata() for remote in remotes))
         )
 
     def _leave_directories(self, path: bytes | None) -> None:
@@ -211,76 +213,76 @@ class VolumeScanner:
 
     # -- content
 
-    def _diff_file(self, found: WalkEntry, theirs: Sequence[ManifestEntry | None]) -> ManifestEntry:
-        file, entry = self._source.open(found)
+    def _diff_file(self, item: WalkEntry, remotes: Sequence[ManifestEntry | None]) -> ManifestEntry:
+        fd, entry = self._source.open(item)
         try:
-            if any(their is None or not their.is_file for their in theirs):
-                self._emit_create(entry, anew=any(their is not None and their.first for their in theirs))
+            if any(remote is None or not remote.is_file for remote in remotes):
+                self._emit_create(entry, anew=any(remote is not None and remote.first for remote in remotes))
                 self._recreated_files.add(entry.path)
             before = self._segments.step_count
-            marks = [their.marks if their is not None and their.is_file else b"" for their in theirs]
-            entry = self._diff_content(file, entry, marks)
+            hashes = [remote.marks if remote is not None and remote.is_file else b"" for remote in remotes]
+            entry = self._diff_content(fd, entry, hashes)
             if self._segments.step_count > before or any(
-                their is None or their.metadata() != entry.metadata() for their in theirs
+                remote is None or remote.metadata() != entry.metadata() for remote in remotes
             ):
                 self._segments.add(Finished(_strip_manifest_fields(entry)))
             return entry
         finally:
-            os.close(file)
+            os.close(fd)
 
-    def _diff_content(self, file: int, entry: ManifestEntry, theirs: Sequence[bytes]) -> ManifestEntry:
+    def _diff_content(self, fd: int, entry: ManifestEntry, remotes: Sequence[bytes]) -> ManifestEntry:
         """Emit the blocks that differ. Return the entry with its fingerprints and the size that was actually read."""
-        found, position = bytearray(), 0
-        sparse = os.fstat(file).st_blocks * 512 < entry.size
+        all_hashes, position = bytearray(), 0
+        sparse = os.fstat(fd).st_blocks * 512 < entry.size
         while position < entry.size:
-            empty = _hole_length(file, position, entry.size) if sparse else 0
-            view = self._buffer[: 0 if empty else os.preadv(file, [self._buffer], position)]
-            if not (empty or view):
+            hole = _hole_length(fd, position, entry.size) if sparse else 0
+            view = self._buffer[: 0 if hole else os.preadv(fd, [self._buffer], position)]
+            if not (hole or view):
                 break
             blocks = range(0, len(view), BLOCK_SIZE)
-            marks = (
-                ZERO_FINGERPRINT * -(-empty // BLOCK_SIZE)
-                if empty
-                else b"".join(self._fingerprinter.fingerprint(view[at : at + BLOCK_SIZE]) for at in blocks)
+            hashes = (
+                ZERO_FINGERPRINT * -(-hole // BLOCK_SIZE)
+                if hole
+                else b"".join(self._fingerprinter.fingerprint(view[offset : offset + BLOCK_SIZE]) for offset in blocks)
             )
-            begin = len(found)
+            start = len(all_hashes)
             self._emit_changed_blocks(
                 entry.path,
                 position,
-                empty or len(view),
-                marks,
-                [_slice_fingerprints(their, begin, len(marks)) for their in theirs],
+                hole or len(view),
+                hashes,
+                [_slice_fingerprints(remote, start, len(hashes)) for remote in remotes],
                 view,
             )
-            found += marks
-            position += empty or len(view)
+            all_hashes += hashes
+            position += hole or len(view)
             if view and len(view) < _READ_SIZE:
                 break
-        return replace(entry, marks=bytes(found), size=position)
+        return replace(entry, marks=bytes(all_hashes), size=position)
 
     def _emit_changed_blocks(
-        self, path: bytes, position: int, length: int, marks: bytes, theirs: Sequence[bytes], view: memoryview
+        self, path: bytes, position: int, length: int, hashes: bytes, remotes: Sequence[bytes], view: memoryview
     ) -> None:
         """Emit the blocks that any replica lacks, merging adjacent blocks into one step."""
-        if all(their == marks for their in theirs):
+        if all(remote == hashes for remote in remotes):
             return
-        begin, kind = 0, None
-        for at in range(0, len(marks) + FINGERPRINT_SIZE, FINGERPRINT_SIZE):
-            mark = marks[at : at + FINGERPRINT_SIZE]
-            differs = mark and any(their[at : at + FINGERPRINT_SIZE] != mark for their in theirs)
-            now = None if not differs else Hole if mark == ZERO_FINGERPRINT else Data
-            if now is kind:
+        run_start, kind = 0, None
+        for index in range(0, len(hashes) + FINGERPRINT_SIZE, FINGERPRINT_SIZE):
+            digest = hashes[index : index + FINGERPRINT_SIZE]
+            differs = digest and any(remote[index : index + FINGERPRINT_SIZE] != digest for remote in remotes)
+            next_kind = None if not differs else Hole if digest == ZERO_FINGERPRINT else Data
+            if next_kind is kind:
                 continue
-            place, end = begin // FINGERPRINT_SIZE * BLOCK_SIZE, min(at // FINGERPRINT_SIZE * BLOCK_SIZE, length)
+            start, end = run_start // FINGERPRINT_SIZE * BLOCK_SIZE, min(index // FINGERPRINT_SIZE * BLOCK_SIZE, length)
             if kind is Hole:
-                self._segments.add(Hole(path, position + place, end - place))
+                self._segments.add(Hole(path, position + start, end - start))
             elif kind is Data:
-                self._segments.add(Data(path, position + place, end - place), view[place:end])
-            begin, kind = at, now
+                self._segments.add(Data(path, position + start, end - start), view[start:end])
+            run_start, kind = index, next_kind
 
 
-def _is_regular_file(found: WalkEntry) -> bool:
-    return found.status is not None and stat.S_ISREG(found.status.st_mode)
+def _is_regular_file(item: WalkEntry) -> bool:
+    return item.status is not None and stat.S_ISREG(item.status.st_mode)
 
 
 def _wall_clock_offset() -> int:
@@ -297,19 +299,19 @@ def _immutable_attributes(entry: ManifestEntry) -> tuple[object, ...]:
     return entry.file_type, entry.first, entry.target, entry.device
 
 
-def _is_beneath(path: bytes, folder: bytes) -> bool:
-    return not folder or path.startswith(folder + b"/")
+def _is_beneath(path: bytes, directory: bytes) -> bool:
+    return not directory or path.startswith(directory + b"/")
 
 
-def _slice_fingerprints(marks: bytes, begin: int, length: int) -> bytes:
+def _slice_fingerprints(hashes: bytes, start: int, length: int) -> bytes:
     """Return a slice of the fingerprints, treating blocks past the end of the file as holes."""
-    return marks[begin : begin + length].ljust(length, b"\0")
+    return hashes[start : start + length].ljust(length, b"\0")
 
 
-def _hole_length(file: int, position: int, size: int) -> int:
+def _hole_length(fd: int, position: int, size: int) -> int:
     """Return the length of the hole at `position`, rounded down to whole blocks unless it extends to the end of the file."""
     try:
-        data = os.lseek(file, position, os.SEEK_DATA)
+        data = os.lseek(fd, position, os.SEEK_DATA)
     except OSError as error:
         if error.errno != errno.ENXIO:
             raise

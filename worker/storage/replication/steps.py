@@ -110,12 +110,12 @@ class SegmentWriter:
         return self._file
 
 
-def require_free_space(folder: Path, size: int = 0, what: str = "a copy of the volume") -> None:
+def require_free_space(directory: Path, size: int = 0, purpose: str = "a copy of the volume") -> None:
     """Raise NoSpace if writing `size` more bytes would use the disk space reserved for services."""
-    found = os.statvfs(folder)
-    free = found.f_bavail * found.f_frsize
-    if free - size < reserved_bytes(found):
-        raise NoSpace(f"the disk has {free >> 20} MiB left, too few for {what}: free some space")
+    disk = os.statvfs(directory)
+    free = disk.f_bavail * disk.f_frsize
+    if free - size < reserved_bytes(disk):
+        raise NoSpace(f"the disk has {free >> 20} MiB left, too few for {purpose}: free some space")
 
 
 def reserved_bytes(disk: os.statvfs_result) -> int:

@@ -113,132 +113,134 @@ class VolumeSync:
 
     async def _sync(self) -> SyncResult:
         await remove_tree(self._spool_dir)
-        for folder in (self._manifests_dir, self._spool_dir):
-            folder.mkdir(mode=0o700, exist_ok=True)
-        now, before = datetime.now(UTC), await asyncio.to_thread(compute_tree_signature, self._data_dir)
-        known = find_newest_manifest(self._manifests_dir)
-        since, key = read_manifest_header(known) if known else (0, os.urandom(FINGERPRINT_KEY_SIZE))
+        for directory in (self._manifests_dir, self._spool_dir):
+            directory.mkdir(mode=0o700, exist_ok=True)
+        now, signature = datetime.now(UTC), await asyncio.to_thread(compute_tree_signature, self._data_dir)
+        previous = find_newest_manifest(self._manifests_dir)
+        since, key = read_manifest_header(previous) if previous else (0, os.urandom(FINGERPRINT_KEY_SIZE))
         bases = {node: base for node in self._nodes if (base := await self._get_replica_manifest(node, key))}
         if not bases:
             raise all_replicas_failed_error(self._failed)
-        if known and {*bases.values()} == {known} and self._is_unchanged(before, since):
+        if previous and {*bases.values()} == {previous} and self._is_unchanged(signature, since):
             assert self._previous_result is not None
-            await self._commit([*bases], self._build_metadata(known.name, now, self._previous_result.size))
+            await self._commit([*bases], self._build_metadata(previous.name, now, self._previous_result.size))
             return self._previous_result._replace(taken=now, failed=self._failed)
-        run = hex_id()[:16]
-        delivery = SegmentUploader(run, self._spool_dir / SEGMENTS_DIR, [*bases])
+        sync_id = hex_id()[:16]
+        uploader = SegmentUploader(sync_id, self._spool_dir / SEGMENTS_DIR, [*bases])
         timeless = await asyncio.to_thread(filesystem_type, self._data_dir) in _UNRELIABLE_MTIME_FILESYSTEMS
         others = [*dict.fromkeys(bases.values())]
         async with (
             start_scanner(
                 self._data_dir,
-                known,
+                previous,
                 others,
                 self._spool_dir,
                 key,
-                delivery.add,
+                uploader.add,
                 timeless=timeless,
                 awaited=self._blocks_services,
-            ) as look,
-            delivery.uploading(),
+            ) as scanner,
+            uploader.uploading(),
         ):
-            taken, seen = await self._run_passes(look)
-        self._failed |= delivery.failed
-        os.rename(self._manifests_dir / f".pass{len(self._pass_boundaries) - 1}", self._manifests_dir / run)
+            taken, result = await self._run_passes(scanner)
+        self._failed |= uploader.failed
+        os.rename(self._manifests_dir / f".pass{len(self._pass_boundaries) - 1}", self._manifests_dir / sync_id)
         await self._commit(
-            [node for node in bases if node.id not in self._failed], self._build_metadata(run, taken, seen.size)
+            [node for node in bases if node.id not in self._failed], self._build_metadata(sync_id, taken, result.size)
         )
-        return SyncResult(taken, seen.size, self._failed, before)
+        return SyncResult(taken, result.size, self._failed, signature)
 
-    def _is_unchanged(self, before: TreeSignature | None, since: int) -> bool:
+    def _is_unchanged(self, signature: TreeSignature | None, since: int) -> bool:
         """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
-        same = self._previous_result is not None and before is not None and before == self._previous_result.before
-        return same and before is not None and before.newest < since and not self._spec.before
+        same = self._previous_result is not None and signature is not None and signature == self._previous_result.before
+        return same and signature is not None and signature.newest < since and not self._spec.before
 
-    def _build_metadata(self, id: str, taken: datetime, size: int) -> ReplicaMetadata:
-        return ReplicaMetadata(id=id, number=self._epoch, taken=taken, size=size, labels=dict(self._labels))
+    def _build_metadata(self, id: str, taken_at: datetime, size: int) -> ReplicaMetadata:
+        return ReplicaMetadata(id=id, number=self._epoch, taken=taken_at, size=size, labels=dict(self._labels))
 
     async def _get_replica_manifest(self, node: ReplicaClient, key: bytes) -> Path | None:
         """Return the manifest of the node's replica, fetching it if it is not stored locally. Return None if the node fails."""
         try:
-            self._snapshot_ids[node.id] = state = await node.get_snapshot_id()
-            if state and (known := self._manifests_dir / state).exists():
-                return known
-            their = self._manifests_dir / f".{node.id}"
-            await node.fetch_manifest(key, their)
-            return their
+            self._snapshot_ids[node.id] = snapshot_id = await node.get_snapshot_id()
+            if snapshot_id and (cached := self._manifests_dir / snapshot_id).exists():
+                return cached
+            fetched = self._manifests_dir / f".{node.id}"
+            await node.fetch_manifest(key, fetched)
+            return fetched
         except TRANSFER_ERRORS as error:
             self._failed[node.id] = error
             return None
 
-    async def _run_passes(self, look: ScannerProcess) -> tuple[datetime, PassResult]:
+    async def _run_passes(self, scanner: ScannerProcess) -> tuple[datetime, PassResult]:
         """Run all passes. Return the snapshot time and the result of the last pass."""
-        taken, seen = await self._run_live_pass(look)
-        if self._blocks_services and not has_writer_since(self._engine, self._name, taken):
-            return taken, seen
-        is_done = not seen.steps or seen.still or not self._spec.pause
+        taken_at, result = await self._run_live_pass(scanner)
+        if self._blocks_services and not has_writer_since(self._engine, self._name, taken_at):
+            return taken_at, result
+        is_done = not result.steps or result.still or not self._spec.pause
         if is_done and not self._spec.before:
-            return taken, seen
-        longest = float("inf")
+            return taken_at, result
+        previous = float("inf")
         while (
-            _SHORT_PASS_DURATION < seen.seconds < longest * _CONVERGENCE_RATIO
+            _SHORT_PASS_DURATION < result.seconds < previous * _CONVERGENCE_RATIO
             and len(self._pass_boundaries) < _MAX_LIVE_PASSES
         ):
-            longest = seen.seconds
-            _, seen = await self._run_live_pass(look)
-        began = time.monotonic()
+            previous = result.seconds
+            _, result = await self._run_live_pass(scanner)
+        started = time.monotonic()
         async with copy_hooks(self._engine, self._spec, self._get_tasks()):
-            self.hook_seconds = time.monotonic() - began
-            return await (self._run_frozen_pass(look, seen) if self._spec.pause else self._run_live_pass(look))
+            self.hook_seconds = time.monotonic() - started
+            return await (self._run_frozen_pass(scanner, result) if self._spec.pause else self._run_live_pass(scanner))
 
-    async def _run_frozen_pass(self, look: ScannerProcess, last: PassResult) -> tuple[datetime, PassResult]:
+    async def _run_frozen_pass(self, scanner: ScannerProcess, last: PassResult) -> tuple[datetime, PassResult]:
         if last.seconds > _MAX_FROZEN_SPEEDUP * MAX_FREEZE_SECONDS:
             raise Unavailable(
                 f"volume {self._name} changes so much that its containers would have "
                 f"to stand still for more than {MAX_FREEZE_SECONDS} seconds"
             )
         async with quiesced(self._engine, self._name) as writers:
-            taken, began = datetime.now(UTC), time.monotonic()
+            taken_at, started = datetime.now(UTC), time.monotonic()
             try:
-                await look.start_pass(self._next_manifest_path, urgent=True)
+                await scanner.start_pass(self._next_manifest_path, urgent=True)
             finally:
-                self.frozen_seconds = time.monotonic() - began if writers else 0.0
-        return taken, await self._finish_pass(look)
+                self.frozen_seconds = time.monotonic() - started if writers else 0.0
+        return taken_at, await self._finish_pass(scanner)
 
-    async def _run_live_pass(self, look: ScannerProcess) -> tuple[datetime, PassResult]:
-        began = datetime.now(UTC)
-        await look.start_pass(self._next_manifest_path)
-        return began, await self._finish_pass(look)
+    async def _run_live_pass(self, scanner: ScannerProcess) -> tuple[datetime, PassResult]:
+        started = datetime.now(UTC)
+        await scanner.start_pass(self._next_manifest_path)
+        return started, await self._finish_pass(scanner)
 
-    async def _finish_pass(self, look: ScannerProcess) -> PassResult:
-        seen = await look.finish_pass()
-        self._pass_boundaries.append(seen.parts)
-        return seen
+    async def _finish_pass(self, scanner: ScannerProcess) -> PassResult:
+        result = await scanner.finish_pass()
+        self._pass_boundaries.append(result.parts)
+        return result
 
     @property
     def _next_manifest_path(self) -> Path:
         return self._manifests_dir / f".pass{len(self._pass_boundaries)}"
 
-    async def _commit(self, nodes: Sequence[ReplicaClient], kept: ReplicaMetadata) -> None:
+    async def _commit(self, nodes: Sequence[ReplicaClient], metadata: ReplicaMetadata) -> None:
         """Commit the snapshot on each node and prune old manifests.
 
         The new manifest must already be stored, because a node whose response is lost may still have committed.
         """
         for node in nodes:
             try:
-                await node.commit(kept.id, SyncCommit(kept=kept, passes=self._pass_boundaries))
-                self._snapshot_ids[node.id] = kept.id
+                await node.commit(metadata.id, SyncCommit(kept=metadata, passes=self._pass_boundaries))
+                self._snapshot_ids[node.id] = metadata.id
             except TRANSFER_ERRORS as error:
                 self._failed[node.id] = error
         for old in self._manifests_dir.iterdir():
-            if old.name not in (kept.id, *self._snapshot_ids.values()):
+            if old.name not in (metadata.id, *self._snapshot_ids.values()):
                 old.unlink()
         if len(self._failed) == len(self._nodes):
             raise all_replicas_failed_error(self._failed)
 
 
-def find_newest_manifest(lists: Path) -> Path | None:
+def find_newest_manifest(directory: Path) -> Path | None:
     """Return the newest manifest. Any manifest can identify unchanged files, but the newest identifies the most."""
     return max(
-        (one for one in lists.iterdir() if one.name[0] != "."), key=lambda one: one.stat().st_mtime, default=None
+        (path for path in directory.iterdir() if path.name[0] != "."),
+        key=lambda path: path.stat().st_mtime,
+        default=None,
     )

@@ -33,10 +33,10 @@ class WalkEntry(NamedTuple):
 
 
 class ScanSource(Protocol):
-    def walk(self, moved: Callable[[], None]) -> Iterator[WalkEntry]:
-        """Yield all paths in manifest order. Call `moved` if one is added or removed during the walk."""
+    def walk(self, on_change: Callable[[], None]) -> Iterator[WalkEntry]:
+        """Yield all paths in manifest order. Call `on_change` if one is added or removed during the walk."""
 
-    def read_entry(self, found: WalkEntry) -> ManifestEntry:
+    def read_entry(self, entry: WalkEntry) -> ManifestEntry:
         """Return the metadata of a path, without fingerprints. Raises OSError if it no longer exists."""
 
     def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
@@ -44,93 +44,93 @@ class ScanSource(Protocol):
 
 
 class LiveTree:
-    """Reads directly from the directory descriptor `top`."""
+    """Reads directly from an open directory descriptor."""
 
     def __init__(self, top: int) -> None:
         self._root_fd = top
 
-    def walk(self, moved: Callable[[], None]) -> Iterator[WalkEntry]:
-        return walk_tree(self._root_fd, moved)
+    def walk(self, on_change: Callable[[], None]) -> Iterator[WalkEntry]:
+        return walk_tree(self._root_fd, on_change)
 
-    def read_entry(self, found: WalkEntry) -> ManifestEntry:
-        assert found.status is not None
-        return build_manifest_entry(found, found.status)
+    def read_entry(self, entry: WalkEntry) -> ManifestEntry:
+        assert entry.status is not None
+        return build_manifest_entry(entry, entry.status)
 
     def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
-        file = os.open(found.name, READ_FLAGS, dir_fd=found.folder)
+        fd = os.open(found.name, READ_FLAGS, dir_fd=found.folder)
         try:
-            status = os.fstat(file)
+            status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
                 raise FileNotFoundError(errno.ENOENT, "it is no file any more", found.path)
-            return file, build_manifest_entry(found, status)
+            return fd, build_manifest_entry(found, status)
         except BaseException:
-            os.close(file)
+            os.close(fd)
             raise
 
 
-def walk_tree(top: int, moved: Callable[[], None]) -> Iterator[WalkEntry]:
-    """Walk the tree under the directory descriptor `top`. See ScanSource.walk."""
-    status = os.fstat(top)
-    yield WalkEntry(b"", b".", top, status)
-    above = [(b"", top, iter(_list_sorted(top, status, moved)))]
+def walk_tree(root_fd: int, on_change: Callable[[], None]) -> Iterator[WalkEntry]:
+    """Walk the tree under the directory descriptor `root_fd`. See ScanSource.walk."""
+    status = os.fstat(root_fd)
+    yield WalkEntry(b"", b".", root_fd, status)
+    stack = [(b"", root_fd, iter(_list_sorted(root_fd, status, on_change)))]
     try:
-        while above:
-            path, folder, names = above[-1]
+        while stack:
+            path, dir_fd, names = stack[-1]
             if (name := next(names, None)) is None:
-                above.pop()
-                if folder != top:
-                    os.close(folder)
+                stack.pop()
+                if dir_fd != root_fd:
+                    os.close(dir_fd)
                 continue
-            there = _try_lstat(name, folder)
-            if there is None:
-                moved()
-            elif not stat.S_ISSOCK(there.st_mode):
-                yield WalkEntry(path + name, name, folder, there)
-                if stat.S_ISDIR(there.st_mode) and there.st_dev == status.st_dev:
+            child = _try_lstat(name, dir_fd)
+            if child is None:
+                on_change()
+            elif not stat.S_ISSOCK(child.st_mode):
+                yield WalkEntry(path + name, name, dir_fd, child)
+                if stat.S_ISDIR(child.st_mode) and child.st_dev == status.st_dev:
                     with suppress(OSError):  # removed or replaced since the stat
-                        inner = os.open(name, _DIRECTORY_FLAGS, dir_fd=folder)
-                        above.append((path + name + b"/", inner, iter(_list_sorted(inner, there, moved))))
+                        child_fd = os.open(name, _DIRECTORY_FLAGS, dir_fd=dir_fd)
+                        stack.append((path + name + b"/", child_fd, iter(_list_sorted(child_fd, child, on_change))))
     finally:
-        for _, folder, _ in above[1:]:
-            os.close(folder)
+        for _, dir_fd, _ in stack[1:]:
+            os.close(dir_fd)
 
 
-def _list_sorted(folder: int, before: os.stat_result, moved: Callable[[], None]) -> list[bytes]:
-    names = sorted(map(os.fsencode, os.listdir(folder)))
-    if os.fstat(folder).st_ctime_ns != before.st_ctime_ns:
-        moved()
+def _list_sorted(dir_fd: int, before: os.stat_result, on_change: Callable[[], None]) -> list[bytes]:
+    names = sorted(map(os.fsencode, os.listdir(dir_fd)))
+    if os.fstat(dir_fd).st_ctime_ns != before.st_ctime_ns:
+        on_change()
     return names
 
 
-def _try_lstat(name: bytes, folder: int) -> os.stat_result | None:
+def _try_lstat(name: bytes, dir_fd: int) -> os.stat_result | None:
     try:
-        return os.stat(name, dir_fd=folder, follow_symlinks=False)
+        return os.stat(name, dir_fd=dir_fd, follow_symlinks=False)
     except FileNotFoundError:
         return None
 
 
-def build_manifest_entry(found: WalkEntry, status: os.stat_result) -> ManifestEntry:
+def build_manifest_entry(entry: WalkEntry, status: os.stat_result) -> ManifestEntry:
     is_link = stat.S_ISLNK(status.st_mode)
     is_device = stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode)
     return ManifestEntry(
-        path=found.path,
+        path=entry.path,
         mode=status.st_mode,
         uid=status.st_uid,
         gid=status.st_gid,
         modified=status.st_mtime_ns,
         size=status.st_size if stat.S_ISREG(status.st_mode) else 0,
         device=status.st_rdev if is_device else 0,
-        target=os.readlink(found.name, dir_fd=found.folder) if is_link else b"",
-        attributes=_read_xattrs(b"/proc/self/fd/%d/%s" % (found.folder, found.name)),
+        target=os.readlink(entry.name, dir_fd=entry.folder) if is_link else b"",
+        attributes=_read_xattrs(b"/proc/self/fd/%d/%s" % (entry.folder, entry.name)),
         inode=status.st_ino,
         changed=status.st_ctime_ns,
     )
 
 
-def _read_xattrs(place: bytes) -> tuple[tuple[str, bytes], ...]:
+def _read_xattrs(path: bytes) -> tuple[tuple[str, bytes], ...]:
     try:
-        names = sorted(os.listxattr(place, follow_symlinks=False))
-        return tuple((name, os.getxattr(place, name, follow_symlinks=False)) for name in names if name != SELINUX_XATTR)
+        names = sorted(os.listxattr(path, follow_symlinks=False))
+        return tuple((name, os.getxattr(path, name, follow_symlinks=False)) for name in names if name != SELINUX_XATTR)
     except OSError as error:
         if error.errno in _NO_XATTR_ERRNOS:
             return ()

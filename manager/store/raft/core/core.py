@@ -33,9 +33,9 @@ class Core:
         if self.state.role is not Role.LEADER:
             election.campaign(self.state)
 
-    def report_disconnect(self, of: str) -> None:
-        """Report that the connection to `of` broke, as it does when a process dies. If that was the leader, an election starts sooner."""
-        election.on_disconnect(self.state, of)
+    def report_disconnect(self, peer: str) -> None:
+        """Report that the connection to `peer` broke, as it does when a process dies. If that was the leader, an election starts sooner."""
+        election.on_disconnect(self.state, peer)
 
     def step(self, message: m.Message) -> None:
         """Process a message. Messages may be reordered, duplicated or delayed."""
@@ -152,8 +152,8 @@ class Core:
         Without an active leader, the message is accepted: this member may be new or have an outdated configuration.
         """
         state = self.state
-        known = (state.id, state.leader, *state.config.voters, *state.config.learners)
-        return message.sender not in known and election.has_leader_lease(state)
+        members = (state.id, state.leader, *state.config.voters, *state.config.learners)
+        return message.sender not in members and election.has_leader_lease(state)
 
     def _check_term(self, message: m.Message) -> bool:
         """Advance to the message's term if necessary. Return False if the message is stale or must be ignored."""
@@ -170,12 +170,12 @@ class Core:
             forced = isinstance(message, m.Vote) and message.forced
             if election.has_leader_lease(state) and not forced:
                 return False
-        future = isinstance(message, m.PreVote) or (
+        is_pre_vote = isinstance(message, m.PreVote) or (
             isinstance(message, m.VoteReply) and message.pre and message.granted
         )
-        if not future:
-            leads = isinstance(message, m.Append | m.Heartbeat | m.InstallSnapshot)
-            state.become_follower(message.term, message.sender if leads else "")
+        if not is_pre_vote:
+            from_leader = isinstance(message, m.Append | m.Heartbeat | m.InstallSnapshot)
+            state.become_follower(message.term, message.sender if from_leader else "")
         return True
 
     def _handle_lower_term(self, message: m.Message) -> None:

@@ -14,13 +14,13 @@ def tick(state: State) -> None:
         campaign(state)
 
 
-def on_disconnect(state: State, of: str) -> None:
+def on_disconnect(state: State, peer: str) -> None:
     """Expire a disconnected leader's lease and schedule an early election, staggered by rank to avoid split votes.
 
     A new message from the leader resets the timer.
     """
-    if state.role is Role.FOLLOWER and state.leader == of and state.id in state.config.voters:
-        rank = sorted(state.config.voters - {of}).index(state.id)
+    if state.role is Role.FOLLOWER and state.leader == peer and state.id in state.config.voters:
+        rank = sorted(state.config.voters - {peer}).index(state.id)
         state.elapsed = state.settings.election
         state.election_timeout = state.settings.election + 1 + 3 * rank
 
@@ -56,8 +56,8 @@ def on_pre_vote(state: State, message: PreVote) -> None:
 
 
 def on_vote(state: State, message: Vote) -> None:
-    free = state.vote == message.sender or (not state.vote and not state.leader)
-    granted = free and state.log.is_up_to_date(message.last_index, message.last_term)
+    can_vote = state.vote == message.sender or (not state.vote and not state.leader)
+    granted = can_vote and state.log.is_up_to_date(message.last_index, message.last_term)
     if granted:
         state.vote = message.sender
         state.reset_election_timer()
@@ -65,8 +65,8 @@ def on_vote(state: State, message: Vote) -> None:
 
 
 def on_vote_reply(state: State, message: VoteReply) -> None:
-    asking = Role.PRE_CANDIDATE if message.pre else Role.CANDIDATE
-    if state.role is not asking or (message.pre and message.granted and message.term != state.term + 1):
+    expected = Role.PRE_CANDIDATE if message.pre else Role.CANDIDATE
+    if state.role is not expected or (message.pre and message.granted and message.term != state.term + 1):
         return
     _record_vote(state, message.sender, granted=message.granted)
 

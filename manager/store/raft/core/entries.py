@@ -33,10 +33,10 @@ class EntryLog:
 
     def term(self, index: int) -> int:
         """Return the term of the entry at `index`, or -1 if it is compacted or does not exist yet."""
-        place = index - self.offset - 1
-        if 0 <= place < len(self._entries):
-            return self._entries[place].term
-        return self._offset_term if place == -1 else -1
+        position = index - self.offset - 1
+        if 0 <= position < len(self._entries):
+            return self._entries[position].term
+        return self._offset_term if position == -1 else -1
 
     def slice(self, start: int, end: int) -> list[Entry]:
         """Return the entries in [start, end). `start` must not be compacted."""
@@ -65,10 +65,10 @@ class EntryLog:
 
     def merge(self, entries: Sequence[Entry]) -> None:
         """Merge entries from the leader, truncating the log only at the first conflict."""
-        for number, entry in enumerate(entries):
+        for i, entry in enumerate(entries):
             if self.term(entry.index) != entry.term and entry.index > self.offset:
                 self._truncate_from(entry.index)
-                self._entries.extend(entries[number:])
+                self._entries.extend(entries[i:])
                 return
 
     def drop_uncommitted(self) -> None:
@@ -78,8 +78,8 @@ class EntryLog:
 
     def take_truncation(self) -> int:
         """Return and clear the index after which the on-disk log must be truncated, or -1 if nothing was dropped."""
-        dropped, self._truncated_after = self._truncated_after, -1
-        return dropped
+        index, self._truncated_after = self._truncated_after, -1
+        return index
 
     def _truncate_from(self, index: int) -> None:
         if index <= self.last:
@@ -112,9 +112,9 @@ class EntryLog:
         end = min(self.commit, self.stable)
         if end <= self.delivered:
             return []
-        found = self.slice(self.delivered + 1, end + 1)
+        entries = self.slice(self.delivered + 1, end + 1)
         self.delivered = end
-        return found
+        return entries
 
     def compact(self, snapshot: Snapshot, keep: int) -> None:
         """Discard the entries that the durable `snapshot` covers, except for the newest `keep`, which slow followers may need."""

@@ -43,7 +43,7 @@ class Progress:
 
     def acknowledge(self, index: int) -> bool:
         """Record that the follower has all entries up to `index`. Return whether `match` advanced."""
-        news = index > self.match
+        advanced = index > self.match
         self.match = max(self.match, index)
         self.next = max(self.next, index + 1)
         self._probe_sent = False
@@ -51,19 +51,19 @@ class Progress:
             self._in_flight.popleft()
         if self.flow is FlowState.PROBE or (self.flow is FlowState.SNAPSHOT and self.match >= self.pending_snapshot):
             self._set_flow(FlowState.STREAM)
-        return news
+        return advanced
 
-    def reject(self, refused: int, agreed: int) -> bool:
-        """Handle a rejected append after index `refused`, where the logs may match at `agreed`. Return False if the rejection is stale."""
+    def reject(self, rejected: int, hint: int) -> bool:
+        """Handle a rejected append after index `rejected`, where the logs may match at `hint`. Return False if the rejection is stale."""
         if self.flow is FlowState.STREAM:
-            if refused <= self.match:
+            if rejected <= self.match:
                 return False
             self._set_flow(FlowState.PROBE)
             self.next = self.match + 1
             return True
-        if self.flow is FlowState.SNAPSHOT or refused != self.next - 1:
+        if self.flow is FlowState.SNAPSHOT or rejected != self.next - 1:
             return False
-        self.next = max(min(refused, agreed + 1), self.match + 1)
+        self.next = max(min(rejected, hint + 1), self.match + 1)
         self._probe_sent = False
         return True
 

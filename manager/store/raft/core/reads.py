@@ -26,8 +26,8 @@ def request_read_index(state: State, origin: str, ticket: int) -> bool:
 
 
 def start_deferred_reads(state: State) -> None:
-    early, state.deferred_reads = state.deferred_reads, []
-    for origin, ticket in early:
+    deferred, state.deferred_reads = state.deferred_reads, []
+    for origin, ticket in deferred:
         _start_read(state, origin, ticket)
 
 
@@ -48,11 +48,11 @@ def record_read_ack(state: State, member: str, number: int) -> None:
 
 def _complete_confirmed_reads(state: State) -> None:
     while state.pending_reads and state.is_quorum(state.pending_reads[0].confirmed):
-        done = state.pending_reads.pop(0)
-        if done.origin == state.id:
-            state.read_states.append(ReadState(done.ticket, done.index))
+        read = state.pending_reads.pop(0)
+        if read.origin == state.id:
+            state.read_states.append(ReadState(read.ticket, read.index))
         else:
-            state.send(ReadReply(state.id, done.origin, state.term, done.ticket, done.index))
+            state.send(ReadReply(state.id, read.origin, state.term, read.ticket, read.index))
 
 
 def on_read_request(state: State, message: ReadRequest) -> None:

@@ -91,9 +91,9 @@ def on_heartbeat_reply(state: State, message: HeartbeatReply) -> None:
 
 def maybe_commit(state: State) -> None:
     """Commit the highest index that a quorum has stored, if it belongs to this term (thesis section 3.6.2)."""
-    held = {peer: progress.match for peer, progress in state.progress.items()}
-    held[state.id] = state.log.stable
-    matches = sorted((held.get(voter, 0) for voter in state.config.voters), reverse=True)
+    stored = {peer: progress.match for peer, progress in state.progress.items()}
+    stored[state.id] = state.log.stable
+    matches = sorted((stored.get(voter, 0) for voter in state.config.voters), reverse=True)
     index = matches[state.config.quorum - 1]
     if state.log.term(index) == state.term and state.commit_to(index):
         reads.start_deferred_reads(state)

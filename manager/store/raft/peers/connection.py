@@ -38,7 +38,7 @@ log = structlog.get_logger()
 
 
 class PeerConnection:
-    """Sends messages to one peer. `greet` returns the peer's current host:port and the handshake to send."""
+    """Sends messages to one peer. `get_handshake` returns the peer's current host:port and the handshake to send."""
 
     def __init__(self, client: ManagerClient, greet: Callable[[], tuple[str, Hello]]) -> None:
         self._client = client
@@ -82,10 +82,10 @@ class PeerConnection:
 
     def _drop_stale_messages(self) -> None:
         """Drop queued messages, which are stale by now. Proposals are retained, because callers are waiting for them."""
-        kept = [message for message in self._queue if isinstance(message, Propose)]
-        self.dropped += len(self._queue) - len(kept)
-        self._queue = deque(kept)
-        if not kept:
+        proposals = [message for message in self._queue if isinstance(message, Propose)]
+        self.dropped += len(self._queue) - len(proposals)
+        self._queue = deque(proposals)
+        if not proposals:
             self._has_messages.clear()
 
     @asynccontextmanager
@@ -149,12 +149,12 @@ def _is_commit_only(message: Message) -> bool:
     return isinstance(message, Append) and not message.entries
 
 
-def _supersedes(message: Message, former: Message) -> bool:
-    """Return whether `message` makes `former` redundant."""
+def _supersedes(message: Message, previous: Message) -> bool:
+    """Return whether `message` makes `previous` redundant."""
     return (
         isinstance(message, Append)
-        and isinstance(former, Append)
-        and not former.entries
-        and (message.term, message.index) == (former.term, former.index)
-        and message.commit >= former.commit
+        and isinstance(previous, Append)
+        and not previous.entries
+        and (message.term, message.index) == (previous.term, previous.index)
+        and message.commit >= previous.commit
     )

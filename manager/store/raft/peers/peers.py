@@ -93,7 +93,7 @@ class Peers:
     @property
     def stats(self) -> TransportStats:
         return replace(
-            self._stats, dropped=self._stats.dropped + sum(line.dropped for line, _ in self._connections.values())
+            self._stats, dropped=self._stats.dropped + sum(conn.dropped for conn, _ in self._connections.values())
         )
 
     # -- Transport
@@ -114,37 +114,37 @@ class Peers:
                     await stream.close()
 
     def update_members(self, config: Config) -> None:
-        heard = set(self._streams.values())
+        connected = set(self._streams.values())
         for id in config.members:
-            place = _configured_endpoint(config, id)
+            endpoint = _configured_endpoint(config, id)
             # A connected peer's handshake takes precedence, because a member that is catching up replays outdated configurations.
-            if place != _configured_endpoint(self._config, id) and id not in heard:
-                self._endpoints[id] = place
-        gone = set(self._config.members) - set(config.members)
-        for stream in [stream for stream, sender in self._streams.items() if sender in gone]:
+            if endpoint != _configured_endpoint(self._config, id) and id not in connected:
+                self._endpoints[id] = endpoint
+        removed = set(self._config.members) - set(config.members)
+        for stream in [stream for stream, sender in self._streams.items() if sender in removed]:
             self._require_runtime().group.create_task(_close(stream))
         self._config = config
         for id in self._connections.keys() - set(config.members):
             self._close_connection(id)
 
     def send(self, message: Message) -> None:
-        line, _ = self._connections.get(message.to) or self._open_connection(message.to)
-        line.send(message)
+        conn, _ = self._connections.get(message.to) or self._open_connection(message.to)
+        conn.send(message)
         self._stats.sent += 1
 
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
-        life, (address, hello) = self._require_runtime(), self._build_handshake(message.to)
+        runtime, (address, hello) = self._require_runtime(), self._build_handshake(message.to)
         head = encode(SnapshotHead(hello, message))
 
         async def body() -> AsyncIterator[bytes]:
             yield len(head).to_bytes(4, "big") + head
-            while (piece := await asyncio.to_thread(next, data, None)) is not None:
-                limit.reschedule(asyncio.get_running_loop().time() + SNAPSHOT_STALL_TIMEOUT)
-                yield piece
+            while (chunk := await asyncio.to_thread(next, data, None)) is not None:
+                timeout.reschedule(asyncio.get_running_loop().time() + SNAPSHOT_STALL_TIMEOUT)
+                yield chunk
 
         try:
-            async with asyncio.timeout(SNAPSHOT_STALL_TIMEOUT) as limit:
-                async with life.client.request(
+            async with asyncio.timeout(SNAPSHOT_STALL_TIMEOUT) as timeout:
+                async with runtime.client.request(
                     "POST", address, SNAPSHOT_PATH, RequestTimeout(None, CONNECT_TIMEOUT), data=body()
                 ) as response:
                     if response.status != 200:
@@ -155,20 +155,20 @@ class Peers:
     # -- outbound connections
 
     def _open_connection(self, id: str) -> tuple[PeerConnection, asyncio.Task[None]]:
-        life = self._require_runtime()
-        line = PeerConnection(life.client, lambda: self._build_handshake(id))
-        self._connections[id] = line, life.group.create_task(line.run(), name=f"raft line to {id}")
+        runtime = self._require_runtime()
+        conn = PeerConnection(runtime.client, lambda: self._build_handshake(id))
+        self._connections[id] = conn, runtime.group.create_task(conn.run(), name=f"raft line to {id}")
         return self._connections[id]
 
     def _close_connection(self, id: str) -> None:
-        line, task = self._connections.pop(id)
+        conn, task = self._connections.pop(id)
         task.cancel()
-        self._stats.dropped += line.dropped
+        self._stats.dropped += conn.dropped
 
     def _build_handshake(self, id: str) -> tuple[str, Hello]:
         address, incarnation = self._endpoints.get(id, ("", ""))
-        own = self._runtime.incarnation if self._runtime else ""
-        return address, Hello(self._member, own, self._address, id, incarnation)
+        local = self._runtime.incarnation if self._runtime else ""
+        return address, Hello(self._member, local, self._address, id, incarnation)
 
     def _require_runtime(self) -> TransportRuntime:
         if self._runtime is None:
@@ -178,7 +178,7 @@ class Peers:
     # -- endpoints
 
     async def _handle_stream(self, request: web.Request) -> web.WebSocketResponse:
-        life = self._require_runtime()
+        runtime = self._require_runtime()
         stream = web.WebSocketResponse(
             timeout=CLOSE_TIMEOUT, compress=False, heartbeat=PING_INTERVAL, max_msg_size=MAX_FRAME_BYTES
         )
@@ -190,7 +190,7 @@ class Peers:
             async for frame in stream:
                 if frame.type is not aiohttp.WSMsgType.BINARY:
                     break
-                self._deliver_frame(life, hello, frame.data)
+                self._deliver_frame(runtime, hello, frame.data)
         except (ShoalError, msgspec.MsgspecError, TypeError) as error:
             self._record_refusal(self._identify(request) or "", str(error))
             await stream.close(code=CLOSE_CODE_REFUSED, message=str(error).encode()[:120])
@@ -204,8 +204,8 @@ class Peers:
         sender = self._streams.pop(stream)
         if self._runtime is not None and sender and sender not in self._streams.values():
             self._runtime.lost(sender)
-            if (place := _configured_endpoint(self._config, sender))[0]:
-                self._endpoints[sender] = place
+            if (endpoint := _configured_endpoint(self._config, sender))[0]:
+                self._endpoints[sender] = endpoint
 
     def _record_refusal(self, sender: str, reason: str) -> None:
         self._stats.refused += 1
@@ -220,17 +220,17 @@ class Peers:
         await stream.send_bytes(encode(Welcome(min(PROTOCOL_VERSION, hello.protocol))))
         return hello
 
-    def _deliver_frame(self, life: TransportRuntime, hello: Hello, frame: bytes) -> None:
+    def _deliver_frame(self, runtime: TransportRuntime, hello: Hello, frame: bytes) -> None:
         messages, unknown = unpack_frame(frame)
         self._stats.unknown += unknown
         self._stats.received += len(messages)
         for message in messages:
             if message.sender != hello.sender:
                 raise Forbidden(f"{hello.sender} sends messages in the name of {message.sender}")
-            life.deliver(message)
+            runtime.deliver(message)
 
     async def _handle_snapshot(self, request: web.Request) -> web.Response:
-        life = self._require_runtime()
+        runtime = self._require_runtime()
         size = int.from_bytes(await request.content.readexactly(4), "big")
         if size > MAX_FRAME_BYTES:
             raise InvalidArgument(f"{size} bytes are too many for the head of a snapshot")
@@ -239,17 +239,17 @@ class Peers:
         if head.message.sender != head.hello.sender:
             raise Forbidden(f"{head.hello.sender} sends a snapshot in the name of {head.message.sender}")
         data = bytearray()
-        async for piece in request.content.iter_any():
-            data += piece
-        life.deliver(replace(head.message, snapshot=replace(head.message.snapshot, data=bytes(data))))
+        async for chunk in request.content.iter_any():
+            data += chunk
+        runtime.deliver(replace(head.message, snapshot=replace(head.message.snapshot, data=bytes(data))))
         return http.json_response({})
 
     def _verify_hello(self, request: web.Request, hello: Hello) -> None:
         """Verify the sender's identity, the addressed member and incarnation, and the protocol. Then record the sender's address."""
-        life = self._require_runtime()
+        runtime = self._require_runtime()
         if self._identify(request) != hello.sender:
             raise Forbidden(f"the certificate is not that of {hello.sender}")
-        if (hello.to, hello.to_incarnation) != (self._member, life.incarnation):
+        if (hello.to, hello.to_incarnation) != (self._member, runtime.incarnation):
             raise Conflict(f"{hello.to} in the life {hello.to_incarnation!r} is not here: this is {self._member}")
         if hello.protocol < MIN_PROTOCOL_VERSION or hello.oldest > PROTOCOL_VERSION:
             raise Conflict(f"{hello.sender} speaks no Raft protocol that {self._member} knows: upgrade step by step")
@@ -270,6 +270,6 @@ async def _close(stream: web.WebSocketResponse) -> None:
 def _create_socket(info: Any) -> socket.socket:
     """Create a socket that fails soon after the peer's machine goes down, which triggers a reconnect."""
     family, kind, protocol, _, _ = info
-    made = socket.socket(family, kind, protocol)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_USER_TIMEOUT_MS)
-    return made
+    sock = socket.socket(family, kind, protocol)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_USER_TIMEOUT_MS)
+    return sock

@@ -65,10 +65,10 @@ def unpack_frame(frame: bytes) -> tuple[list[Message], int]:
 
 
 def _decode_known_messages(raw: Sequence[msgspec.Raw]) -> tuple[list[Message], int]:
-    known: list[Message] = []
+    messages: list[Message] = []
     for item in raw:
         try:
-            known.append(decode_message(item))
+            messages.append(decode_message(item))
         except msgspec.ValidationError:
             continue
-    return known, len(raw) - len(known)
+    return messages, len(raw) - len(messages)
