@@ -130,9 +130,9 @@ def _parse_json(data: bytes) -> Any:
     try:
         return decode(data)
     except ValueError:
-        from common.fs.textfiles import decode_text as text_of
+        from common.fs.textfiles import decode_text
 
-        return decode(text_of(data).encode())
+        return decode(decode_text(data).encode())
 
 
 def _write_json(path: str, content: dict[str, Any]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.extensions import KEYS as BEYOND
+from common.compose.extensions import KEYS as EXTENSION_KEYS
 from common.compose.extensions import translate_extensions
 from common.compose.keys import check_keys
 from common.compose.mounts import translate_mounts
@@ -48,7 +48,7 @@ _SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
 }
 KEYS = {
     *_SIMPLE_FIELDS,
-    *BEYOND,
+    *EXTENSION_KEYS,
     *(
         "image",
         "environment",

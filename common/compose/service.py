@@ -18,7 +18,7 @@ from common.compose.extensions import EXTENSION_KEY
 from common.compose.keys import check_keys, check_map, with_x_aliases
 from common.compose.names import IMAGE_LABEL, StackContext, is_compose_mode
 from common.compose.ports import translate_ports
-from common.compose.resources import KEYS as AMOUNTS
+from common.compose.resources import KEYS as RESOURCE_KEYS
 from common.compose.resources import translate_resources
 from common.compose.schedule import translate_schedule
 from common.compose.unsupported import IGNORED_KEYS, UNSUPPORTED_SERVICE_KEYS, reject_unsupported, report_ignored_keys
@@ -74,7 +74,7 @@ _RESTART_FIELDS: dict[str, tuple[str, ValueParser]] = {
 }
 _RESTART_CONDITIONS = {"always": "any", "unless-stopped": "any", "on-failure": "on-failure"}
 _KEYS = {
-    *(*container.KEYS, *AMOUNTS, *UNSUPPORTED_SERVICE_KEYS, *IGNORED_KEYS),
+    *(*container.KEYS, *RESOURCE_KEYS, *UNSUPPORTED_SERVICE_KEYS, *IGNORED_KEYS),
     *(
         "attach",
         "depends_on",

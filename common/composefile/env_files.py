@@ -12,8 +12,7 @@ from common.compose.values import as_bool, as_labels, as_pairs, as_str, as_str_l
 from common.composefile.dotenv import read_dotenv
 from common.composefile.load import Compose
 from common.errors import InvalidArgument
-from common.notation.pairs import collect_environment
-from common.notation.pairs import collect_labels as labels_of
+from common.notation.pairs import collect_environment, collect_labels
 
 Entry = dict[str, Any]
 
@@ -57,7 +56,7 @@ def resolve_labels(service: Entry, compose: Compose, where: str) -> dict[str, st
     files = [compose.resolve_path(path) for path in as_str_list(service["label_file"], f"{where}.label_file")]
     try:
         if not compose.as_project:
-            return labels_of(files, inline.items())
+            return collect_labels(files, inline.items())
         for path in files:
             loaded = read_dotenv(path, {}, loaded)
             compose.budget.add_characters(sum(map(len, loaded.values())), f"{where}.label_file")

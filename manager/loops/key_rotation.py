@@ -29,7 +29,7 @@ from common.model import (
     WebCertificate,
 )
 from common.model.node import JoinSecrets, RootCA
-from common.model.web import WEB_SECRET_CONTEXTS as WEB_SECRETS
+from common.model.web import WEB_SECRET_CONTEXTS
 from manager.auth.ca import authority, removal, tokens
 from manager.auth.ca.rotation import desired_key_digest, managers_missing_next_key
 from manager.loops.base import Requeue
@@ -132,7 +132,7 @@ def _reencrypt_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:
         root_rotation=rotation and replace(rotation, root=_reencrypt_root_ca(rotation.root, vault, key)),
         web=replace(
             cluster.web,
-            **{name: vault.reseal(id, getattr(cluster.web, name), key) for name, id in WEB_SECRETS.items()},
+            **{name: vault.reseal(id, getattr(cluster.web, name), key) for name, id in WEB_SECRET_CONTEXTS.items()},
         ),
     )
 

@@ -9,7 +9,7 @@ import msgspec
 from common.model import EPOCH, Service, Task, TaskState
 from common.model.service import Dependency
 from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
-from common.text.update_failure import summarize_update_failure as reason_of
+from common.text.update_failure import summarize_update_failure
 from manager.state.canary import awaits_approval, is_canary_holding, is_update_paused
 from manager.state.dependencies import (
     find_dependency_cycle,
@@ -71,7 +71,7 @@ def assess_health(view: View, service: Service) -> ServiceHealth:
     elif service.spec.schedule:
         state, reason = _assess_scheduled_job(view, service)
     elif update and is_update_paused(service) and not awaits_approval(service):
-        state, reason = FAILED, reason_of(update.message)
+        state, reason = FAILED, summarize_update_failure(update.message)
     else:
         state, reason = (
             _assess_dependencies(view, service)

@@ -14,8 +14,7 @@ import msgspec
 
 from common.model import PortConfig, Task
 from common.model.node import TLSInfo
-from common.protocol.wire import Assignments
-from common.protocol.wire import MembershipUpdate as MembershipMessage
+from common.protocol.wire import Assignments, MembershipUpdate
 from worker.runtime.base import LogReader
 
 
@@ -94,7 +93,7 @@ class SessionMembership(Protocol):
     def data_path(self) -> str:
         """Return the node's address for overlay traffic, or "" if it is standalone."""
 
-    def apply_update(self, message: MembershipMessage) -> None:
+    def apply_update(self, message: MembershipUpdate) -> None:
         """Apply a membership update from a manager, such as the node's desired role."""
 
     def set_session_refusal(self, reason: str) -> None:

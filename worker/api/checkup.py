@@ -23,7 +23,7 @@ from common.protocol.checkup import (
     network_finding,
     sort_findings,
 )
-from common.protocol.checkup import Checkup as Answer
+from common.protocol.checkup import Checkup as CheckupResponse
 from common.protocol.wire import NetworkRequest
 from worker.agent.diagnosis import build_doctor_report
 from worker.api.diagnostics.runner import NodeChecker
@@ -63,7 +63,7 @@ async def _run_checkup(engine: Engine, manager: ManagerApi, checker: NodeChecker
             [host.hostname()],
             [*await _check_local_node(engine, checker, body), _unchecked_nodes_finding(error)],
         )
-    return http.json_response(Answer(nodes=sorted(nodes), findings=sort_findings(findings)))
+    return http.json_response(CheckupResponse(nodes=sorted(nodes), findings=sort_findings(findings)))
 
 
 async def _check_local_node(engine: Engine, checker: NodeChecker, request: CheckupRequest) -> list[Finding]:

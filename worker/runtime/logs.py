@@ -19,7 +19,7 @@ from worker.runtime.cri import CriParser, find_since_offset, find_tail_offset, h
 from worker.runtime.inotify import Inotify
 from worker.runtime.layout import BundleLayout
 from worker.runtime.log_compression import decompress_to_tempfile, first_timestamp, is_compressed
-from worker.runtime.log_handoff import get_inode as inode_of
+from worker.runtime.log_handoff import get_inode
 from worker.runtime.rotation import log_paths_newest_first, rotated_path
 
 _READ_BUDGET = 256 * 1024  # bytes per read, divided among the active readers
@@ -234,7 +234,7 @@ class _OpenLogFiles:
 
     def _refresh(self) -> None:
         """Open new files, and close those that have been read and rotated out."""
-        if self._files and self._files[-1][0] == inode_of(self._path):
+        if self._files and self._files[-1][0] == get_inode(self._path):
             return
         opened = {inode for inode, _ in self._files}
         listed = set()

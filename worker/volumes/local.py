@@ -125,7 +125,7 @@ class LocalVolumes:
     # -- epochs, promotion and demotion
 
     number_of: Callable[[str], int] = staticmethod(lambda name: 0)
-    """The number of the home that a new volume of this name is in; 0 where it has none here."""
+    """Returns the epoch for a new volume of this name, or 0 if this node is not its primary."""
 
     def epoch_records(self) -> Mapping[str, EpochRecord]:
         """Return the epoch records by volume name, for the volumes that have one."""

@@ -25,7 +25,7 @@ from worker.host.node import Engine
 from worker.storage.backups import retention
 from worker.storage.backups.inside import VOLUMES_ROOT
 from worker.storage.backups.restic import Restic
-from worker.storage.backups.restic_proxy import describe_node_errors as told_of
+from worker.storage.backups.restic_proxy import describe_node_errors
 from worker.storage.backups.series import assign_series, format_series_tag, parse_series_tag
 from worker.storage.backups.staging import BackupHooks, stage_volume
 from worker.storage.backups.subprocesses import require_tools
@@ -177,7 +177,7 @@ class BackupOperations:
         yield _progress_message(name, "Saved")
         if restic.failed_nodes:
             yield {
-                "status": f"Not on all nodes of the target yet, the others pass it on later: {told_of(restic.failed_nodes)}"
+                "status": f"Not on all nodes of the target yet, the others pass it on later: {describe_node_errors(restic.failed_nodes)}"
             }
         yield {"status": f"Volume {name} is saved as snapshot {snapshot[:8]}"}
         yield {"aux": {"ID": snapshot, "Size": size, "Added": summary.get("data_added", 0)}}
