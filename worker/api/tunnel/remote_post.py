@@ -52,10 +52,13 @@ async def _read_response_head(stream: TunnelStream) -> tuple[int, bytes]:
 
 
 async def _read_lines(stream: TunnelStream, rest: bytes) -> AsyncGenerator[bytes, None]:
-    while chunk := await stream.read():
-        *lines, rest = (rest + chunk).split(b"\n")
+    while True:
+        *lines, rest = rest.split(b"\n")
         for line in lines:
             yield line
+        if not (chunk := await stream.read()):
+            break
+        rest += chunk
     if rest:
         yield rest
 
