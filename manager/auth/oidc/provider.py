@@ -17,6 +17,7 @@ from common.errors import ShoalError, Unauthorized, Unavailable
 from common.fs.textfiles import read_text
 from common.masking import sanitize_line
 from common.net import tls_trust
+from common.net.error_messages import describe_request_error
 from common.settings import Settings
 from common.web.origin_checks import is_loopback
 from manager.auth.oidc import idtoken
@@ -176,7 +177,7 @@ class OidcProvider:
             ):
                 body = await http.read_bounded(response.content, _MAX_RESPONSE_BYTES, "the provider's answer")
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            raise Unavailable(f"the provider {self.issuer} does not answer: {error or type(error).__name__}") from None
+            raise Unavailable(f"the provider {self.issuer} does not answer: {describe_request_error(error)}") from None
         if response.status == 200:
             return body
         raise _parse_error(response.status, body)

@@ -24,6 +24,7 @@ from josepy.jwk import JWKEC
 
 from common.errors import InvalidArgument
 from common.identity.x509_utils import load_certificate, private_key_to_pem
+from common.net.error_messages import describe_request_error
 from common.version import VERSION
 from manager.controllers.certificates.account import AcmeAccount, AcmeError, TxtRecord
 
@@ -83,7 +84,7 @@ def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
         except errors.TimeoutError:
             raise AcmeError("the authority did not look at all names in time") from None
         except (errors.Error, requests.RequestException, ValueError) as error:
-            raise AcmeError(f"the authority does not answer as it should: {error or type(error).__name__}") from None
+            raise AcmeError(f"the authority does not answer as it should: {describe_request_error(error)}") from None
 
 
 def _convert_problem(error: messages.Error) -> AcmeError:

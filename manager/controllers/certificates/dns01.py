@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
+from common.net.error_messages import describe_request_error
 from manager.controllers.certificates.account import AcmeError, TxtRecord
 
 DEFAULT_PROPAGATION_DELAY = 30.0  # seconds for a record to reach all of a provider's servers
@@ -91,7 +92,7 @@ def _rfc2136_updater(_: str, settings: Mapping[str, str]) -> RecordUpdater:
             raise AcmeError(f"{RFC_2136} needs the setting {missing.args[0]}") from None
         except (dns.exception.DNSException, OSError, ValueError, EOFError) as error:
             raise AcmeError(
-                f"{settings['server']} could not {action} the record {record[0]}: {error or type(error).__name__}"
+                f"{settings['server']} could not {action} the record {record[0]}: {describe_request_error(error)}"
             ) from None
         if response.rcode():
             raise AcmeError(
@@ -120,7 +121,7 @@ def _lexicon_updater(name: str, settings: Mapping[str, str]) -> RecordUpdater:
                 method(rtype="TXT", name=record[0], content=record[1])
         except Exception as error:  # noqa: BLE001 each provider raises its own
             raise AcmeError(
-                f"{name} could not {action} the record {record[0]}: {error or type(error).__name__}"
+                f"{name} could not {action} the record {record[0]}: {describe_request_error(error)}"
             ) from None
 
     return change
