@@ -36,6 +36,7 @@ from common.model import (
     Task,
 )
 from common.model.node import EncryptionConfig, JoinSecrets, ManagerStatus
+from common.model.web import WEB_SECRET_CONTEXTS
 from manager.api import serializers
 from manager.api.ca import certificate_response
 from manager.api.context import Endpoints
@@ -209,6 +210,7 @@ def _cluster_at_version(view: View, version: int) -> Cluster:
 
 
 def _cluster_json(cluster: Cluster) -> dict[str, Any]:
+    cleared_secrets = {name: b"" for name in WEB_SECRET_CONTEXTS if getattr(cluster.web, name)}
     redacted = replace(
         cluster,
         implicit=False,
@@ -222,6 +224,8 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
         join_secrets=JoinSecrets(),
         unlock_key=b"",
         network_keys=0,
+        # msgspec omits a default by identity, so a copy of the default would add an empty Web field.
+        web=replace(cluster.web, **cleared_secrets) if cleared_secrets else cluster.web,
     )
     raw = serializers.object_json(redacted)
     raw.pop("JoinSecrets", None)
