@@ -54,7 +54,10 @@ class ConvergenceWatcher:
             self._area.update([f"next run: {next_run}"])
             return True
         self._healthy_since = min(self._healthy_since, time.monotonic()) if health.is_healthy else math.inf
-        remaining = (period := monitor_period(service, health)) and period - (time.monotonic() - self._healthy_since)
+        period = monitor_period(service, health)
+        # A finished update ends the wait even if the service is unhealthy. A monitor period of 0 does not.
+        is_update_finished = update.get("State") in ("completed", "rollback_completed")
+        remaining = 0 if is_update_finished else period - (time.monotonic() - self._healthy_since)
         if remaining <= 0:
             converged = health.is_healthy and update.get("State") != "paused"
             note = f"verify: Service {self._id} converged" if converged else f"verify: {update['Message']}"

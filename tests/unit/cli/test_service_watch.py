@@ -64,6 +64,20 @@ def test_stability_countdown_restarts_if_service_becomes_unhealthy(capsys: pytes
     ]
 
 
+@pytest.mark.parametrize("update", [{}, {"State": "updating", "Message": "update in progress"}])
+def test_zero_monitor_period_waits_until_service_is_healthy(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], update: dict[str, str]
+) -> None:
+    monkeypatch.setenv("SHOAL_SERVICE_MONITOR", "0")
+    run_watcher(("changing", update), ("well", {}))
+    assert capsys.readouterr().out.splitlines() == [
+        "overall progress: 0 out of 1 tasks",
+        "exit 1",
+        "overall progress: 1 out of 1 tasks",
+        "verify: Service svc converged",
+    ]
+
+
 def test_unschedulable_tasks_are_reported_after_update(capsys: pytest.CaptureFixture[str]) -> None:
     message = "update completed; tasks that no node takes: 1: no suitable node"
     run_watcher(("troubled", {"State": "completed", "Message": message}))
