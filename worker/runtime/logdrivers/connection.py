@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from common.errors import InvalidArgument
+from common.masking import mask_credentials
 
 _CONNECT_TIMEOUT = 10.0  # seconds
 # Seconds, as between Fluentd instances. A busy server reads and acknowledges late, and shorter timeouts would resend everything.
@@ -34,16 +35,18 @@ def parse_address(text: str, schemes: Collection[str], port: int) -> LogServerAd
 
     Raises InvalidArgument, also if the address has credentials: no log server needs them, and they would be stored on disk.
     """
+    prefix = "" if "://" in text else "tcp://"
+    masked = mask_credentials(prefix + text).removeprefix(prefix)  # masking recognizes credentials only after a scheme
     try:
-        parts = urlsplit(text if "://" in text else f"tcp://{text}")
+        parts = urlsplit(prefix + text)
         address = LogServerAddress(parts.scheme, parts.hostname or "", parts.port or port, parts.path)
         if parts.username is not None:
-            raise InvalidArgument(f"invalid log address {text!r}: log servers take no account")
+            raise InvalidArgument(f"invalid log address {masked!r}: log servers take no account")
     except ValueError:
         address = LogServerAddress("")
     local = address.scheme.startswith("unix")
     if address.scheme not in schemes or not (address.path if local else address.host):
-        raise InvalidArgument(f"invalid log address {text!r}: it looks like {format_address_examples(schemes)}")
+        raise InvalidArgument(f"invalid log address {masked!r}: it looks like {format_address_examples(schemes)}")
     return address
 
 

@@ -242,6 +242,8 @@ def test_long_gelf_message_is_chunked() -> None:
         (SyslogDriver, {"syslog-address": "http://x"}, "invalid log address"),
         (SyslogDriver, {"syslog-facility": "kitchen"}, "facility"),
         (FluentdDriver, {"fluentd-address": "tcp://me:hush@x"}, "'tcp://\\*\\*\\*@x': log servers take no account"),
+        (FluentdDriver, {"fluentd-address": "me:hush@x"}, r"address '\*\*\*@x': log servers take no account"),
+        (FluentdDriver, {"fluentd-address": "me:hush@x:port"}, r"address '\*\*\*@x:port': it looks like"),
         (SyslogDriver, {"syslog-address": "tcp+tls://x", "syslog-tls-ca-cert": "/none"}, "/none"),
         (GelfDriver, {}, "gelf-address is a required parameter"),
         (GelfDriver, {"gelf-address": "udp://x", "gelf-compression-type": "rar"}, "compression type"),
