@@ -314,6 +314,16 @@ async def test_restarted_daemon_adopts_running_proxy(shop: ProxyTestbed) -> None
     assert failures == []
 
 
+async def test_restarted_daemon_adopts_proxy_whose_start_was_interrupted(shop: ProxyTestbed) -> None:
+    pid = shop.proxy.processes.pid
+    api_socket = shop.proxy.processes._directory / f"{pid}.sock"
+    api_socket.rename(api_socket.with_name("next.sock"))  # its name until the daemon has seen the process respond
+    shop.restart()
+    await shop.lead(service("s1", SHOP_ROUTE))
+    assert pid in shop.proxy.processes.running_pids
+    assert (await shop.get(URL)).status == 200
+
+
 async def test_proxy_for_localhost_routes_starts_on_first_request(tmp_path: Path) -> None:
     async with proxy_testbed(tmp_path, TASK_ADDRESSES[0]) as shop:
         await shop.lead(service("s1", WebRoute(host="shop.localhost")))

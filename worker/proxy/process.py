@@ -52,6 +52,7 @@ class HAProxyProcesses:
         """Adopt the processes that a previous daemon started."""
         if self.running_pids:
             return
+        await self._finish_interrupted_start()
         for path in sorted(self._directory.glob("[0-9]*.sock"), key=lambda path: path.stat().st_ctime):
             try:
                 pid = await HAProxyClient(path).get_pid()
@@ -65,6 +66,13 @@ class HAProxyProcesses:
                 self.stop()  # the daemon may have been killed during a handover
                 self.pid = pid
             self._watch_exit(pid)
+
+    async def _finish_interrupted_start(self) -> None:
+        """Register the process that a killed daemon spawned but had not yet named, so that it is adopted like the others."""
+        pending = self._directory / _PENDING_SOCKET
+        with suppress(Unavailable, FileNotFoundError):
+            pending.rename(self._directory / f"{await HAProxyClient(pending).get_pid()}.sock")
+            self._switch_internal_sockets()
 
     def _is_our_haproxy(self, pid: int) -> bool:
         """Return whether the PID is still an HAProxy in this chroot and has not been reused."""
@@ -142,7 +150,7 @@ class HAProxyProcesses:
         """Wait until the old process has closed its sockets. Until then it accepts connections, but lacks the new certificates."""
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(RESPONSE_TIMEOUT):
-                while await self.runtime_api(pid).get_pid():  # noqa: ASYNC110 (it tells nobody)
+                while await self.runtime_api(pid).get_pid():  # noqa: ASYNC110 (there is no event to wait for)
                     await asyncio.sleep(_POLL_INTERVAL)
 
     def _switch_internal_sockets(self) -> None:
