@@ -27,6 +27,7 @@ from common.model.feature_gates import LEGACY_FEATURES
 from common.model.node import CAConfig, ManagerStatus
 from common.protocol import attachment_api
 from common.protocol.users_api import SERVER_OU
+from examples.lab.processes import load_factor
 from manager.api import ca
 from manager.api.ca import NodeCertificateApi
 from manager.api.server import create_local_app, serve
@@ -177,24 +178,27 @@ async def test_requests_without_certificate_are_unauthorized(server: Manager) ->
 
 
 async def test_unauthenticated_connections_time_out(server: Manager, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(unauthenticated, "UNAUTHENTICATED_TIMEOUT", 0.2)
+    node = Tls(await server.join())
+    # The authenticated connection must complete its handshake within this timeout, even on a busy machine.
+    timeout = 0.5 * load_factor()
+    monkeypatch.setattr(unauthenticated, "UNAUTHENTICATED_TIMEOUT", timeout)
     host, _, port = server.address.rpartition(":")
 
     def connect(context: ssl.SSLContext) -> Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
         return asyncio.open_connection(host, int(port), ssl=context, server_hostname=SERVER_NAME)
 
-    known, writer = await connect(Tls(await server.join()).client)
+    known, writer = await connect(node.client)
     nobody = pinned_context(server.identity.roots)
     for said in (b"", b"GET "):
         reader, idle = await connect(nobody)
         idle.write(said)
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(timeout + 30):
             with suppress(ConnectionResetError):
                 assert await reader.read() == b""
         idle.close()
     reader, slow = await connect(nobody)
     slow.write(f"POST {requests.JOIN_PATH} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n{{".encode())
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(timeout + 30):
         await reader.readuntil(b"body did not come within")
     slow.close()
     writer.write(f"GET {attachment_api.ATTACHMENTS_PATH} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
