@@ -36,7 +36,6 @@ from common.model import (
     Task,
 )
 from common.model.node import EncryptionConfig, JoinSecrets, ManagerStatus
-from common.model.web import WEB_SECRET_CONTEXTS
 from manager.api import serializers
 from manager.api.ca import certificate_response
 from manager.api.context import Endpoints
@@ -210,7 +209,6 @@ def _cluster_at_version(view: View, version: int) -> Cluster:
 
 
 def _cluster_json(cluster: Cluster) -> dict[str, Any]:
-    cleared_secrets = {name: b"" for name in WEB_SECRET_CONTEXTS if getattr(cluster.web, name)}
     redacted = replace(
         cluster,
         implicit=False,
@@ -224,8 +222,6 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
         join_secrets=JoinSecrets(),
         unlock_key=b"",
         network_keys=0,
-        # msgspec omits a default by identity, so a copy of the default would add an empty Web field.
-        web=replace(cluster.web, **cleared_secrets) if cleared_secrets else cluster.web,
     )
     raw = serializers.object_json(redacted)
     raw.pop("JoinSecrets", None)

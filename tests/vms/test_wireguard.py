@@ -61,6 +61,7 @@ def second(vm: Host, client: docker.DockerClient) -> Iterator[SecondDaemon]:
     vm.run("sh", "-c", START_DAEMON_SCRIPT)
     try:
         until(there.answers, "the second daemon answers", timeout=WAIT_TIMEOUT)
+        until(lambda: ready_node_count(client) == 1, "the first manager has started", timeout=WAIT_TIMEOUT)
         with suppress(APIError):  # here and below, the call may time out before the manager finishes
             client.swarm.init(advertise_addr=FIRST_NODE_IP)
         token = until(lambda: worker_token(client), "the first daemon is a manager", timeout=WAIT_TIMEOUT)

@@ -37,7 +37,6 @@ from common.model.feature_gates import RECEIVERS, SUPPORTED_FEATURES
 from common.model.node import EngineDescription, ManagerStatus, NodeStatus
 from common.model.service import Canary, Schedule
 from common.model.stack import StackSpec
-from common.model.web import WebConfig
 from manager.api.downgrade import PATH as FORGET
 from manager.api.events import change_events
 from manager.dispatcher.dispatcher import Dispatcher
@@ -414,19 +413,3 @@ def test_every_kind_added_after_the_first_release_is_registered() -> None:
     registry = {RegistryTag, RegistryManifest, RegistryBlob, RegistryContent}
     first = {Cluster, Node, Service, Task, Network, Volume, Secret, Config, *registry}
     assert {*KINDS} - first == {later.kind for later in GATED_KINDS}
-
-
-async def test_cluster_responses_omit_only_sealed_web_secrets(manager: Api) -> None:
-    before = await manager.get("/swarm")
-    assert "Web" not in before
-    config = WebConfig(
-        email="admin@example.com",
-        dns="rfc2136",
-        sealed_account_key=b"account",
-        sealed_binding_key=b"binding",
-        sealed_dns=b"dns",
-    )
-    await manager.store.commit([Put(replace(cluster, web=config)) for cluster in manager.store.view().all(Cluster)])
-    swarm, info = await manager.get("/swarm"), await manager.get("/shoal/v1/swarm-info")
-    assert swarm.keys() == {*before, "Web"}
-    assert swarm["Web"] == info["Cluster"]["Web"] == {"Email": "admin@example.com", "DNS": "rfc2136"}
