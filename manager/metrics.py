@@ -24,6 +24,7 @@ from common.model import (
     VolumeHome,
     WebCertificate,
 )
+from common.model.kinds import kind_noun
 from manager.controllers.autoscale.metrics import autoscaled_services
 from manager.controllers.members import ConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
@@ -121,7 +122,7 @@ class MetricsEndpoint:
 
     def _add_cluster_metrics(self, page: MetricsPage, view: View) -> None:
         page.gauge("revision", "Newest commit that this manager's view holds", view.revision)
-        counts = {kind.__name__.lower(): float(view.count(kind)) for kind in COUNTED_KINDS}  # type: ignore[type-var]
+        counts = {kind_noun(kind): float(view.count(kind)) for kind in COUNTED_KINDS}  # type: ignore[type-var]
         page.gauges("objects", "Objects in the store", "kind", counts)
         page.gauges("tasks", "Tasks by state", "state", {**dict.fromkeys(TaskState, 0), **view.sizes(Task, "state")})
         page.gauges(

@@ -11,6 +11,7 @@ from aiohttp import web
 
 from common.api import http
 from common.model import Config, Network, Node, RegistryAccount, Secret, Service, Task, User, VolumeHome, WebCertificate
+from common.model.kinds import kind_noun
 from common.model.service import ScalingStatus
 from manager.api.context import Endpoints
 from manager.state.canary import awaits_approval
@@ -69,7 +70,7 @@ def rebalance_events(view: View, change: ObjectChange) -> Iterator[dict[str, Any
 def _build_event(subject: StoredObject, action: str, attributes: dict[str, str]) -> dict[str, Any]:
     now = time.time_ns()
     return {
-        "Type": _EVENT_TYPES.get(type(subject), type(subject).__name__.lower()),
+        "Type": _EVENT_TYPES.get(type(subject), kind_noun(type(subject))),
         "Action": action,
         "Actor": {"ID": subject.id, "Attributes": attributes},
         "scope": "swarm",

@@ -19,6 +19,7 @@ from aiohttp import web
 from common.api import http
 from common.auth import caller
 from common.model import Node, Service, Stack, Task
+from common.model.kinds import kind_noun
 from manager.api.context import Endpoints
 from manager.api.summaries import (
     ServiceSummary,
@@ -142,7 +143,7 @@ def summarize_commit(
         return None
 
     for change in event.changes:
-        kind, after = f"{type(change.object).__name__.lower()}s", summarize(change.after)
+        kind, after = f"{kind_noun(type(change.object))}s", summarize(change.after)
         if after is not None and after != summarize(change.before):
             updated[kind].append(after)
             if isinstance(change.object, Node):

@@ -13,6 +13,7 @@ from common.errors import NotFound, ShoalError
 from common.ids import object_id
 from common.model import Config, Network, PinnedImage, Secret, Service, ServiceSpec, Stack, StackSpec
 from common.model.feature_gates import CONTAINER_EXTENSIONS
+from common.model.kinds import kind_noun
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
 from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_services
@@ -176,7 +177,7 @@ class _DeployPlanner:
         for object in self._view.all(kind):
             owned = object.spec.labels.get(STACK_LABEL) == self._stack_name and not object.pending_delete
             if owned and object.spec.name.lower() not in names:
-                step = PlanStep(kind=kind.__name__.lower(), name=object.spec.name, action="remove")
+                step = PlanStep(kind=kind_noun(kind), name=object.spec.name, action="remove")
                 self._add_object_plan(ObjectPlan(step, (Put(replace(object, pending_delete=True)),)))
 
 

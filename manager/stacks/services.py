@@ -12,6 +12,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWE
 from common.errors import InvalidArgument
 from common.ids import options_fingerprint
 from common.model import Config, Node, PinnedImage, Secret, Service, ServiceSpec, Task
+from common.model.kinds import kind_noun
 from common.model.service import ContainerSpec, Placement
 from common.text.image_reference import parse_reference
 from common.text.update_failure import summarize_update_failure
@@ -157,7 +158,7 @@ def _resolve_file_references(view: View, desired: DesiredService, spec: ServiceS
 def _resolve_id(view: View, kind: type[Any], name: str, service: str) -> str:
     obj = next(iter(view.find(kind, "name", name.lower())), None)
     if obj is None:
-        noun = kind.__name__.lower()
+        noun = kind_noun(kind)
         raise MissingReference(
             f"services.{service}.{noun}s", f"{noun} {name} is not there: create it by `shoal {noun} create {name} FILE`"
         )

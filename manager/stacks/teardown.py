@@ -11,6 +11,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, StackContext, 
 from common.errors import NotFound
 from common.ids import object_id
 from common.model import Config, Network, Secret, Service, Stack, Volume, VolumeSpec
+from common.model.kinds import kind_noun
 from manager.loops.reaper import service_removal_changes
 from manager.stacks.plan import PlanStep
 from manager.stacks.revisions import find_stack
@@ -30,7 +31,7 @@ def plan_stack_removal(
     for kind in (Secret, Config, Network):
         for object in _stack_objects(view, kind, name):
             changes.append(Put(replace(object, pending_delete=True)))
-            steps.append(PlanStep(kind=kind.__name__.lower(), name=object.spec.name, action="remove"))
+            steps.append(PlanStep(kind=kind_noun(kind), name=object.spec.name, action="remove"))
     stack = find_stack(view, name)
     for volume in sorted(_removable_volumes(view, stack, services, name)) if volumes else ():
         changes += _request_volume_removal(view, volume, name, ids)

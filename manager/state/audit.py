@@ -26,6 +26,7 @@ from common.model import (
     Volume,
     VolumeHome,
 )
+from common.model.kinds import kind_noun
 from manager.state.lookup import node_name
 from manager.store.audit_trail import AuditEntry
 from manager.store.base import Change, Delete, StoredObject, View
@@ -160,7 +161,7 @@ def _describe_change(view: View, change: Change) -> AuditedObject | None:
         return None
     name = _display_name(after)[:MAX_TEXT_LENGTH]
     return AuditedObject(
-        "image" if kind is RegistryTag else kind.__name__.lower(),
+        "image" if kind is RegistryTag else kind_noun(kind),
         after.id[:MAX_TEXT_LENGTH],
         name,
         action,

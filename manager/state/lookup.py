@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from common.auth import caller
 from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
+from common.model.kinds import kind_noun
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import T, View
 
@@ -20,7 +21,7 @@ def require_object(view: View, kind: type[T], text: str) -> T:
     """Return the object that `text` identifies. Raises NotFound, or InvalidArgument if `text` is ambiguous."""
     found = find_object(view, kind, text)
     if found is None:
-        raise NotFound(f"{kind.__name__.lower()} {text} not found", (kind.__name__.lower(), text))
+        raise NotFound(f"{kind_noun(kind)} {text} not found", (kind_noun(kind), text))
     return found
 
 
@@ -32,7 +33,7 @@ def find_object(view: View, kind: type[T], text: str) -> T | None:
         return exact
     candidates = _find_by_name(view, kind, text) or [object for object in view.all(kind) if object.id.startswith(text)]
     if len(candidates) > 1:
-        raise InvalidArgument(f"{kind.__name__.lower()} {text} is ambiguous ({len(candidates)} matches found)")
+        raise InvalidArgument(f"{kind_noun(kind)} {text} is ambiguous ({len(candidates)} matches found)")
     return candidates[0] if candidates else None
 
 
@@ -46,7 +47,7 @@ def _find_by_name(view: View, kind: type[T], text: str) -> list[T]:
 def redact_if_hidden(view: View, object: T, text: str) -> str:
     """Return `text` if the caller may see the object, and an anonymous description otherwise."""
     visible = view_for_caller(view, caller.current()).get(type(object), object.id)
-    return text if visible else f"a {type(object).__name__.lower()} of another stack"
+    return text if visible else f"a {kind_noun(type(object))} of another stack"
 
 
 def object_names(object: object) -> tuple[str, ...]:

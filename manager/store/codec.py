@@ -12,6 +12,7 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from common.errors import ShoalError
+from common.model.kinds import stored_name
 from common.protocol.cluster_backup import SnapshotOutline
 from manager.store.audit_trail import AuditEntry
 from manager.store.base import KINDS, Change, Put, StoredObject
@@ -20,7 +21,7 @@ from manager.store.transaction import Edit, Transaction
 from manager.store.unknown_fields import UnknownFields
 
 T = TypeVar("T")
-_KINDS: dict[str, type] = {kind.__name__: kind for kind in KINDS}
+_KINDS: dict[str, type] = {stored_name(kind): kind for kind in KINDS}
 _DECODERS: dict[str, Callable[[msgspec.Raw], StoredObject]] = {
     name: msgspec.msgpack.Decoder(kind).decode for name, kind in _KINDS.items()
 }
@@ -96,13 +97,13 @@ def decode_snapshot(data: bytes) -> Snapshot:
 
 
 def _encode_object(object: StoredObject, unknown: UnknownFields) -> tuple[str, msgspec.Raw]:
-    kind = type(object).__name__
+    kind = stored_name(type(object))
     return kind, msgspec.Raw(unknown.encode((kind, object.id), object))
 
 
 def _pack_change(change: Change, unknown: UnknownFields) -> _Change:
     kind, raw = (
-        _encode_object(change.object, unknown) if isinstance(change, Put) else (type(change.object).__name__, _NIL)
+        _encode_object(change.object, unknown) if isinstance(change, Put) else (stored_name(type(change.object)), _NIL)
     )
     return _Change(kind, change.object.id, change.object.version.index, raw)
 

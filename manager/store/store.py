@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 
 from common.errors import VersionConflict
+from common.model.kinds import stored_name
 from manager.store.audit_trail import AuditEntry, AuditTrail
 from manager.store.base import Change, Event, ObjectChange, StoredObject
 from manager.store.codec import (
@@ -61,7 +62,7 @@ class StateMachine:
         except VersionConflict as conflict:
             return conflict
         for edit in transaction.edits:
-            self.unknown_fields.capture((edit.kind.__name__, edit.id), edit.received, edit.object)
+            self.unknown_fields.capture((stored_name(edit.kind), edit.id), edit.received, edit.object)
         self.audit_trail.expire(transaction.at)
         if transaction.record:
             self.audit_trail.add(AuditEntry(index, transaction.at, transaction.record))
@@ -86,7 +87,7 @@ class StateMachine:
         self.audit_trail.restore(trail)
         self.unknown_fields = UnknownFields()
         for object, raw in objects:
-            self.unknown_fields.capture((type(object).__name__, object.id), raw, object)
+            self.unknown_fields.capture((stored_name(type(object)), object.id), raw, object)
         changes = _diff_objects(self.tables, [object for object, _ in objects])
         for change in changes:
             self.tables.set(change.before, change.after)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from common.errors import VersionConflict
 from common.model import Task, Version
+from common.model.kinds import kind_noun
 from manager.store.base import Event, ObjectChange, StoredObject
 from manager.store.indices import object_name
 from manager.store.tables import Tables
@@ -73,7 +74,7 @@ def _check_version(before: StoredObject | None, edit: Edit) -> None:
     valid = before is not None or edit.object is not None  # a deletion requires an existing object
     if valid and edit.version == (before.version.index if before is not None else 0):
         return
-    kind = edit.kind.__name__.lower()
+    kind = kind_noun(edit.kind)
     state = "does not exist any more" if before is None else f"is at version {before.version.index}"
     raise VersionConflict(
         f"update out of sequence: {kind} {edit.id} {state}, the change was made on {edit.version}: read it again",
@@ -82,7 +83,7 @@ def _check_version(before: StoredObject | None, edit: Edit) -> None:
 
 
 def _name_conflict(object: StoredObject) -> VersionConflict:
-    kind, name = type(object).__name__.lower(), object_name(object)
+    kind, name = kind_noun(type(object)), object_name(object)
     return VersionConflict(f"name conflicts with an existing object: {kind} {name} already exists", (kind, name))
 
 

@@ -33,6 +33,7 @@ from common.model import (
     Volume,
     WebRoute,
 )
+from common.model.kinds import kind_noun
 from common.model.service import NetworkAttachmentConfig, Privileges
 from common.model.shared import Driver, Mount
 from common.text.image_reference import parse_reference
@@ -95,7 +96,7 @@ def check_stack_prefix(view: View, kind: type[Any], name: str) -> None:
     if caller_owns_name(view, identity, name):
         return
     if not view_for_caller(view, identity).find(kind, "name", name.lower()):
-        kind_name = kind.__name__.lower()
+        kind_name = kind_noun(kind)
         raise Forbidden(
             f"{kind_name} {name} {_NAME_PREFIX_ERROR}: user {identity.name} {_describe_role(identity)}",
             (kind_name, name),
@@ -230,7 +231,7 @@ class _ConfinementPolicy:
             and self._owners.owner_of(target) not in self._caller.stacks
         ):
             yield (
-                f"may not use {kind.__name__.lower()} {target.spec.name}, which is of no stack of yours "
+                f"may not use {kind_noun(kind)} {target.spec.name}, which is of no stack of yours "
                 f"(an admin opens it to all stacks by the label {SHARED_LABEL})"
             )
 
@@ -255,7 +256,7 @@ class _ConfinementPolicy:
                 yield f"may not use image {name}, which is stack {stack}'s"
 
     def _forbidden_error(self, object: StoredObject, reason: str) -> Forbidden:
-        kind, name = type(object).__name__.lower(), object_name(object) or object.id
+        kind, name = kind_noun(type(object)), object_name(object) or object.id
         return Forbidden(
             f"{kind} {name} {reason}: user {self._caller.name} {_describe_role(self._caller)}", (kind, object.id)
         )

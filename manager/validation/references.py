@@ -22,6 +22,7 @@ from common.model import (
     ServiceSpec,
     WebRoute,
 )
+from common.model.kinds import kind_noun
 from common.model.service import NetworkAttachmentConfig
 from common.notation.macs import ip_from_mac, mac_conflict_message, parse_mac
 from common.web.service_routes import normalize_routes, route_file_ids
@@ -70,7 +71,7 @@ def _resolve_route_files(view: View, route: WebRoute) -> WebRoute:
 def _resolve_id(view: View, kind: type[FileT], name: str) -> str:
     file = find_object(view, kind, name)
     if file is None:
-        kind_name = kind.__name__.lower()
+        kind_name = kind_noun(kind)
         raise InvalidArgument(f"{kind_name} not found: {name}", (kind_name, name))
     return file.id
 

@@ -16,8 +16,10 @@ from cli.flags.shared import list_format_option, no_trunc_option
 from cli.show.listing import Columns, print_list
 from common import model
 from common.errors import ShoalError
+from common.model.kinds import stored_name
 from common.protocol import cluster_backup
 
+_MODEL_TYPES = {stored_name(kind): kind for kind in vars(model).values() if isinstance(kind, type)}
 _KIND_LABELS = {  # user-facing objects; registry blobs are stored on the nodes
     model.Node: "nodes",
     model.Service: "services",
@@ -93,7 +95,7 @@ def summarize_backup(content: cluster_backup.BackupContent) -> list[KindSummary]
 
 
 def _decode_object(kind: str, raw: msgspec.Raw) -> Any:
-    model_type = getattr(model, kind, None)
+    model_type = _MODEL_TYPES.get(kind)
     if model_type is None:
         raise ShoalError(f"the backup has objects of kind {kind}, which this version does not know: use a newer Shoal")
     return msgspec.msgpack.decode(raw, type=model_type)
