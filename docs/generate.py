@@ -1,4 +1,4 @@
-"""Writes the pages of docs/reference/ that follow from the code. With --check it only says which are out of date."""
+"""Generates the pages of docs/reference/ that derive from the code. With --check, it only reports outdated pages."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 REFERENCE = Path(__file__).parent / "reference"
 sys.path.insert(0, str(REFERENCE.parents[1]))
 
-import click  # noqa: E402  # the project's folder has to be on the path first
+import click  # noqa: E402  # the repository root must be on sys.path first
 import msgspec  # noqa: E402
 
 from cli.catalog import ROOT, CommandEntry, load_command  # noqa: E402
@@ -22,161 +22,186 @@ from common.auth.role_permissions import KIND_PERMISSIONS, NO_ACCESS  # noqa: E4
 from common.settings import Settings  # noqa: E402
 from shoal.settings import SETTING_HELP  # noqa: E402
 
-SETTINGS = """# Settings of `shoald`
+SETTINGS_INTRO = """# Daemon settings
 
-Each setting has one name in three places. A flag wins over the environment, the environment over the file.
+You can pass each setting of `shoald` as a flag, as an environment variable or in the configuration file. A flag overrides the
+environment, and the environment overrides the file.
 
-| flag | file (`/etc/shoal/shoald.toml`, or `--config FILE`) | environment |
+| flag | environment | file |
 |---|---|---|
-| `--log-level debug` | `log-level = "debug"` | `SHOAL_LOG_LEVEL=debug` |
-| `--labels zone=a --labels disk=ssd` | `labels = ["zone=a", "disk=ssd"]` | `SHOAL_LABELS=zone=a,disk=ssd` |
+| `--log-level debug` | `SHOAL_LOG_LEVEL=debug` | `log-level = "debug"` |
+| `--labels zone=a --labels disk=ssd` | `SHOAL_LABELS=zone=a,disk=ssd` | `labels = ["zone=a", "disk=ssd"]` |
 
-`shoald --check` validates all settings, looks for the programs that the daemon needs, prints the settings and exits.
-If something is wrong, it says what, and exits with code 1. `SHOAL_CONFIG_FILE` names the file as `--config` does. `shoald --version`
-prints the version, `shoald --help` all settings.
+The configuration file is `/etc/shoal/shoald.toml`. `--config FILE` or `SHOAL_CONFIG_FILE` selects another one.
 
-| setting | default | meaning |
+`shoald --check` validates the settings, checks that the required programs are installed, prints the settings and exits.
+If it finds a problem, it reports it and exits with code 1. `shoald --version` prints the version, and `shoald --help` lists the settings.
+
+| setting | default | description |
 |---|---|---|
 """
-COMMANDS = """# Commands
+COMMANDS_INTRO = """# Commands
 
-`shoal` takes Docker's commands and flags. [Command line](../command-line.md) explains contexts, formats and exit codes.
-`list` and `remove` mean the same as `ls` and `rm`; `stack up` and `stack down` mean `stack deploy` and `stack rm`.
+`shoal` accepts Docker's commands and flags. [Command line](command-line.md) explains contexts, output formats and exit codes.
+`list` and `remove` are aliases of `ls` and `rm`. `stack up` and `stack down` are aliases of `stack deploy` and `stack rm`.
 
 """
-FLAGS = """
+GLOBAL_FLAGS_INTRO = """
 ### shoal
 
-These flags stand before the command:
+Global flags go before the command:
 
 """
-ROLES = """# Roles and routes
+ROLES_INTRO = """# Roles and permissions
 
-## What each role sees and changes
+## Permissions by object
 
-Admins see and change everything, the other [roles](../security.md#users-and-roles) what stands here. Nothing else is found, whatever names
-it: a request for what others have gets the answer of one for what is not there.
+Admins can read and change everything. The other [roles](users.md) have only the permissions in this table. A request for any
+other object gets the same response as a request for an object that does not exist.
 
-| word | means |
+| permission | meaning |
 |---|---|
-| change | see, create, change and remove |
-| use | see in services, and name there |
-| see | `view` sees no values that may be secret |
-| shared | use, where an admin opened it to all stacks by the label `shoal.shared` |
+| change | read, create, update and remove |
+| use | see the object in services, and reference it from them |
+| see | read; values that may be secret are hidden from `view` |
+| shared | use, if an admin has shared the object with all stacks through the label `shoal.shared` |
 
-| | `deploy`: its stacks' | `deploy`: others' | `view` | `metrics` | by |
+| object | `deploy`: own stacks | `deploy`: other stacks | `view` | `metrics` | API paths |
 |---|---|---|---|---|---|
 """
-ROUTES = """
-## Routes
+ENDPOINTS_INTRO = """
+## Permissions by endpoint
 
-Who may use which route of the Engine API over TCP: admins all of them, the other roles those with a mark.
+Over TCP, admins can call every endpoint of the Engine API. The other roles can call those with a check mark.
 
-| route | deploy | view | metrics |
+| endpoint | deploy | view | metrics |
 |---|---|---|---|
 """
 
 
 def pages() -> dict[str, str]:
     return {
-        "roles.md": "".join((ROLES, *_kinds(), ROUTES, *_routes())),
-        "settings.md": SETTINGS + "".join(_settings()),
-        "commands.md": "".join((COMMANDS, *_index(), FLAGS, _flags(ClickCommand("shoal", options)), "\n"))
-        + "\n".join(_commands(ROOT, ("shoal",))),
+        "roles.md": "".join((ROLES_INTRO, *_format_permission_rows(), ENDPOINTS_INTRO, *_format_endpoint_rows())),
+        "settings.md": SETTINGS_INTRO + "".join(_format_setting_rows()),
+        "commands.md": "".join(
+            (
+                COMMANDS_INTRO,
+                *_format_command_index(),
+                GLOBAL_FLAGS_INTRO,
+                _format_flag_table(ClickCommand("shoal", options)),
+                "\n",
+            )
+        )
+        + "\n".join(_format_commands(ROOT, ("shoal",))),
     }
 
 
-def _kinds() -> Iterator[str]:
+def _format_permission_rows() -> Iterator[str]:
     for kind in KIND_PERMISSIONS:
         cells = (kind.own, kind.others, kind.view, kind.metrics)
         marks = " | ".join("" if cell == NO_ACCESS else cell for cell in cells)
         yield f"| {kind.name} | {marks} | {', '.join(f'`{path}`' for path in kind.paths)} |\n"
 
 
-def _routes() -> Iterator[str]:
+def _format_endpoint_rows() -> Iterator[str]:
     for route, roles in sorted(route_policy.ROUTE_POLICY.items(), key=lambda item: item[0].split()[::-1]):
         marks = " | ".join("✓" if role in roles else "" for role in (DEPLOY, VIEW, METRICS))
-        if not route.startswith("*"):  # its routes are here themselves
+        if not route.startswith("*"):  # the endpoints under a wildcard have their own rows
             yield f"| `{route}` | {marks} |\n"
 
 
-def _settings() -> Iterator[str]:
+def _format_setting_rows() -> Iterator[str]:
     for field in msgspec.structs.fields(Settings):
         default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
         shown = ", ".join(map(str, default)) if isinstance(default, list | dict) else str(default)
-        yield f"| `--{field.encode_name}` | {f'`{shown}`' if shown else ''} | {_cell(SETTING_HELP[field.name])} |\n"
+        yield f"| `--{field.encode_name}` | {f'`{shown}`' if shown else ''} | {_escape_cell(SETTING_HELP[field.name])} |\n"
 
 
-def _index() -> Iterator[str]:
-    """All headings of the page, a line for each group."""
+def _format_command_index() -> Iterator[str]:
+    """Yield a table of links to all commands, with one row per group."""
     yield "| | |\n|---|---|\n"
-    yield _group(
-        "shoal", {name: one for name, one in ROOT.items() if isinstance(one.target, str) and not _in_a_group(one)}
+    yield _format_index_row(
+        "shoal",
+        {
+            name: entry
+            for name, entry in ROOT.items()
+            if isinstance(entry.target, str) and not _is_group_shortcut(entry)
+        },
     )
-    yield from (_group(f"shoal {name}", one.target) for name, one in ROOT.items() if not isinstance(one.target, str))
+    yield from (
+        _format_index_row(f"shoal {name}", entry.target)
+        for name, entry in ROOT.items()
+        if not isinstance(entry.target, str)
+    )
 
 
-def _group(title: str, commands: Mapping[str, CommandEntry]) -> str:
+def _format_index_row(title: str, commands: Mapping[str, CommandEntry]) -> str:
     anchor = f"#{title.replace(' ', '-')}"
     links = " · ".join(f"[{name}]({anchor}-{name})" for name, command in commands.items() if command.section)
     return f"| [`{title}`]({anchor}) | {links} |\n"
 
 
-def _commands(table: Mapping[str, CommandEntry], path: tuple[str, ...]) -> Iterator[str]:
+def _format_commands(table: Mapping[str, CommandEntry], path: tuple[str, ...]) -> Iterator[str]:
     for name, entry in table.items():
         if not entry.section:
             continue
         if isinstance(entry.target, str):
-            if len(path) > 1 or not _in_a_group(entry):
-                yield _command(load_command(entry), (*path, name), _short(entry) if len(path) > 1 else "")
+            if len(path) > 1 or not _is_group_shortcut(entry):
+                yield _format_command(
+                    load_command(entry), (*path, name), _find_shortcut(entry) if len(path) > 1 else ""
+                )
         else:
             yield f"## {' '.join((*path, name))}\n\n{entry.summary}.\n"
-            yield from _commands(entry.target, (*path, name))
+            yield from _format_commands(entry.target, (*path, name))
 
 
-def _in_a_group(entry: CommandEntry) -> bool:
-    """Whether a command of the top level is a group's command as well."""
+def _is_group_shortcut(entry: CommandEntry) -> bool:
+    """Return whether a top-level command also exists in a group, as `ps` does in `container`."""
     groups = [other.target for other in ROOT.values() if not isinstance(other.target, str)]
     return any(entry.target == other.target for group in groups for other in group.values())
 
 
-def _short(entry: CommandEntry) -> str:
-    """The top level's name for a group's command."""
+def _find_shortcut(entry: CommandEntry) -> str:
+    """Return the top-level name of a group's command, or an empty string if it has none."""
     return next((name for name, other in ROOT.items() if other.target == entry.target), "")
 
 
-def _command(command: Command, path: tuple[str, ...], short: str) -> str:
-    also = f" Short: `shoal {short}`." if short else ""
+def _format_command(command: Command, path: tuple[str, ...], shortcut: str) -> str:
+    shortcut_note = f" Short: `shoal {shortcut}`." if shortcut else ""
     usage = f"{' '.join(path)} [OPTIONS] {command.usage}".rstrip()
-    more = " ".join((command.function.__doc__ or "").split())
-    parts = [f"### {' '.join(path)}\n", f"{command.summary}.{also}{f' {more}' if more else ''}\n", f"    {usage}\n"]
-    if flags := _flags(ClickCommand(path[-1], command)):
+    details = " ".join((command.function.__doc__ or "").split())
+    parts = [
+        f"### {' '.join(path)}\n",
+        f"{command.summary}.{shortcut_note}{f' {details}' if details else ''}\n",
+        f"    {usage}\n",
+    ]
+    if flags := _format_flag_table(ClickCommand(path[-1], command)):
         parts.append(flags)
     if command.examples:
         parts.append("".join(f"    {example}\n" for example in command.examples))
     return "\n".join(parts)
 
 
-def _flags(command: ClickCommand) -> str:
+def _format_flag_table(command: ClickCommand) -> str:
     context = click.Context(command)
     options = [option for option in command.params if isinstance(option, click.Option)]
     rows = [record for option in options if (record := option.get_help_record(context))]
-    table = "".join(f"| `{_cell(flag)}` | {_cell(text)} |\n" for flag, text in rows)
-    return f"| flag | meaning |\n|---|---|\n{table}" if rows else ""
+    table = "".join(f"| `{_escape_cell(flag)}` | {_escape_cell(text)} |\n" for flag, text in rows)
+    return f"| flag | description |\n|---|---|\n{table}" if rows else ""
 
 
-def _cell(text: str) -> str:
+def _escape_cell(text: str) -> str:
     return " ".join(text.split()).replace("|", "\\|")
 
 
 if __name__ == "__main__":
-    old = {
+    outdated = {
         name: text
         for name, text in pages().items()
         if not (REFERENCE / name).exists() or (REFERENCE / name).read_text() != text
     }
     if "--check" not in sys.argv:
-        for name, text in old.items():
+        for name, text in outdated.items():
             (REFERENCE / name).write_text(text)
-    elif old:
-        sys.exit(f"out of date: {', '.join(old)}: run python docs/generate.py")
+    elif outdated:
+        sys.exit(f"out of date: {', '.join(outdated)}: run python docs/generate.py")
