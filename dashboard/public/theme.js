@@ -1,7 +1,7 @@
 // Runs before the first paint, so that the system theme does not flash before the selected one.
 try {
-  const chosen = localStorage.getItem("shoal.theme");
-  if (chosen) document.documentElement.dataset.theme = chosen;
+  const theme = localStorage.getItem("shoal.theme");
+  if (theme) document.documentElement.dataset.theme = theme;
 } catch {
   // Storage is disabled: use the system theme.
 }

@@ -1,82 +1,97 @@
 /** Pure functions that compute a status label, tone and reason for tasks, services and nodes. */
 import type { Node, Service, Task } from "./state";
-import type { Tone } from "./ui/mark";
+import type { Tone } from "./ui/status";
 
-export const ENDED = new Set(["complete", "shutdown", "failed", "rejected", "orphaned", "remove"]);
+export const TERMINAL_STATES = new Set(["complete", "shutdown", "failed", "rejected", "orphaned", "remove"]);
 
 export interface Health {
   tone: Tone;
-  word: string;
-  why: string;
+  label: string;
+  reason: string;
 }
 
 export function nodeHealth(node: Node): Health {
-  const why = node.reason;
-  if (node.state !== "ready") return { tone: "bad", word: node.state, why: why || "It does not answer the managers." };
-  if (why) return { tone: "warn", word: "ready", why };
-  if (node.availability === "drain") return { tone: "off", word: "drained", why };
-  if (node.availability === "pause") return { tone: "off", word: "paused", why };
-  return { tone: "good", word: "ready", why };
+  const reason = node.reason;
+  if (node.state !== "ready")
+    return { tone: "bad", label: node.state, reason: reason || "It does not answer the managers." };
+  if (reason) return { tone: "warn", label: "ready", reason };
+  if (node.availability === "drain") return { tone: "off", label: "drained", reason };
+  if (node.availability === "pause") return { tone: "off", label: "paused", reason };
+  return { tone: "good", label: "ready", reason };
 }
 
 /** Returns a task's status. `node` is the node it is assigned to, if known. */
 export function taskHealth(task: Task, node?: Node): Health {
-  const why = task.error;
+  const reason = task.error;
   switch (task.state) {
     case "running":
       if (node && node.state !== "ready")
-        return { tone: "bad", word: "lost", why: `Its node ${node.name} is ${node.state}.` };
-      if (task.desired !== "running") return { tone: "off", word: "stopping", why };
+        return { tone: "bad", label: "lost", reason: `Its node ${node.name} is ${node.state}.` };
+      if (task.desired !== "running") return { tone: "off", label: "stopping", reason };
       if (task.healthy === false)
-        return { tone: "warn", word: "unhealthy", why: why || "Its health check does not pass." };
-      return { tone: why ? "warn" : "good", word: "running", why };
+        return { tone: "warn", label: "unhealthy", reason: reason || "Its health check does not pass." };
+      return { tone: reason ? "warn" : "good", label: "running", reason };
     case "failed":
     case "rejected":
-      return { tone: "bad", word: task.state, why };
+      return { tone: "bad", label: task.state, reason };
     case "complete":
-      return { tone: "off", word: "complete", why };
+      return { tone: "off", label: "complete", reason };
     case "shutdown":
     case "orphaned":
     case "remove":
-      return { tone: "off", word: task.state === "shutdown" ? "stopped" : task.state, why };
+      return { tone: "off", label: task.state === "shutdown" ? "stopped" : task.state, reason };
     default:
-      return { tone: why ? "warn" : "busy", word: task.state, why };
+      return { tone: reason ? "warn" : "busy", label: task.state, reason };
   }
 }
 
 export interface ServiceHealth extends Health {
   running: number; // includes tasks that completed successfully
-  wanted: number;
+  desired: number;
 }
 
 /**
  * Returns a service's status as reported by the managers. Managers one release older report none, so it is then
- * computed from `tasks`, the service's `present` tasks.
+ * computed from `tasks`, the service's current tasks.
  */
 export function serviceHealth(service: Service, tasks: readonly Task[]): ServiceHealth {
-  const { state, why, wanted, done, ...rest } = service.health ?? counted(service, tasks);
-  const running = rest.running + done;
+  const {
+    state,
+    why: reason,
+    wanted: desired,
+    done: completed,
+    ...rest
+  } = service.health ?? healthFromTasks(service, tasks);
+  const running = rest.running + completed;
   const update = service.update?.state ?? "";
-  const say = (tone: Tone, word: string): ServiceHealth => ({ running, wanted, tone, word, why });
-  if (service.stopped) return say(state === "well" ? "off" : "busy", state === "well" ? "stopped" : "stopping");
-  if (service.next && state === "well") return say(why ? "warn" : "good", rest.running ? "running" : "scheduled");
-  if (!wanted) return say("off", service.wanted === 0 ? "scaled to 0" : "no node");
-  if (service.trial?.asked) return say("warn", "to approve");
-  if (state === "well") return say("good", done === wanted ? "complete" : "running");
+  const status = (tone: Tone, label: string): ServiceHealth => ({ running, desired, tone, label, reason });
+  if (service.stopped) return status(state === "well" ? "off" : "busy", state === "well" ? "stopped" : "stopping");
+  if (service.next && state === "well") return status(reason ? "warn" : "good", rest.running ? "running" : "scheduled");
+  if (!desired) return status("off", service.wanted === 0 ? "scaled to 0" : "no node");
+  if (service.trial?.asked) return status("warn", "to approve");
+  if (state === "well") return status("good", completed === desired ? "complete" : "running");
   if (state === "changing") {
-    if (update === "rollback_started") return say("busy", "rolling back");
-    return say("busy", update === "updating" ? update : "starting");
+    if (update === "rollback_started") return status("busy", "rolling back");
+    return status("busy", update === "updating" ? update : "starting");
   }
-  if (update.endsWith("paused")) return say("bad", update.replace("_", " ").replace(/^paused/, "update paused"));
-  const most = wanted > 2 && running * 2 > wanted; // with a majority running, most users are unaffected
+  if (update.endsWith("paused")) return status("bad", update.replace("_", " ").replace(/^paused/, "update paused"));
+  const hasMajority = desired > 2 && running * 2 > desired; // with a majority running, most users are unaffected
   if (state === "failing")
-    return { ...say(most ? "warn" : "bad", state), why: why.replace(/^its tasks keep failing: /, "") };
-  if (running >= wanted) return say("warn", "running");
-  return say(most ? "warn" : "bad", running ? "incomplete" : "down");
+    return { ...status(hasMajority ? "warn" : "bad", state), reason: reason.replace(/^its tasks keep failing: /, "") };
+  if (running >= desired) return status("warn", "running");
+  return status(hasMajority ? "warn" : "bad", running ? "incomplete" : "down");
 }
 
-function counted(service: Service, tasks: readonly Task[]): NonNullable<Service["health"]> {
-  const [running, done] = ["running", "complete"].map((word) => tasks.filter(({ state }) => state === word).length);
-  const wanted = service.wanted ?? tasks.length;
-  return { state: running! + done! < wanted ? "changing" : "well", why: "", wanted, running: running!, done: done! };
+function healthFromTasks(service: Service, tasks: readonly Task[]): NonNullable<Service["health"]> {
+  const [running, completed] = ["running", "complete"].map(
+    (expected) => tasks.filter(({ state }) => state === expected).length,
+  );
+  const desired = service.wanted ?? tasks.length;
+  return {
+    state: running! + completed! < desired ? "changing" : "well",
+    why: "",
+    wanted: desired,
+    running: running!,
+    done: completed!,
+  };
 }

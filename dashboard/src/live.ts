@@ -1,105 +1,105 @@
 /** Cluster state as signals, updated by a single stream. A component that reads `.value` rerenders on changes. */
 import { batch, computed, signal } from "@preact/signals";
-import { lines } from "./api";
+import { streamJson } from "./api";
 import { type ServiceHealth, serviceHealth } from "./health";
-import { present as presentTasks } from "./services/spans";
-import { type Cluster, type Line, NOTHING, follow, groups } from "./state";
+import { currentTasks } from "./services/slots";
+import { type Cluster, type WatchMessage, EMPTY_CLUSTER, applyWatchMessages, groupBy } from "./state";
 
-const cluster = signal<Cluster>(NOTHING);
+const cluster = signal<Cluster>(EMPTY_CLUSTER);
 
 export const nodes = computed(() => cluster.value.nodes);
 export const services = computed(() => cluster.value.services);
 export const tasks = computed(() => cluster.value.tasks);
 export const stacks = computed(() => cluster.value.stacks);
-export const tasksOfService = computed(() => groups(tasks.value.values(), (task) => task.service));
-export const tasksOfNode = computed(() => groups(tasks.value.values(), (task) => task.node));
+export const tasksByService = computed(() => groupBy(tasks.value.values(), (task) => task.service));
+export const tasksByNode = computed(() => groupBy(tasks.value.values(), (task) => task.node));
 
 /** The current task of each slot, keyed by service ID. */
-export const present = computed(
-  () => new Map([...tasksOfService.value].map(([service, all]) => [service, presentTasks(all)])),
+export const currentTasksByService = computed(
+  () => new Map([...tasksByService.value].map(([service, serviceTasks]) => [service, currentTasks(serviceTasks)])),
 );
 
 /** Service health, keyed by service ID. */
-export const health = computed(() => {
-  const found = new Map<string, ServiceHealth>();
+export const healthByService = computed(() => {
+  const result = new Map<string, ServiceHealth>();
   for (const service of services.value.values())
-    found.set(service.id, serviceHealth(service, present.value.get(service.id) ?? []));
-  return found;
+    result.set(service.id, serviceHealth(service, currentTasksByService.value.get(service.id) ?? []));
+  return result;
 });
 
 /**
  * The stream's state. `waiting`: no data has arrived yet. `lost`: the displayed data is stale, and `retry` is the time
  * of the next attempt (Unix milliseconds).
  */
-export const connection = signal<{ state: "waiting" | "live" } | { state: "lost"; why: string; retry: number }>({
+export const connection = signal<{ state: "waiting" | "live" } | { state: "lost"; reason: string; retry: number }>({
   state: "waiting",
 });
 
-const TOGETHER = 60; // ms; changes within this window are rendered in one batch
-const PER_TASK = 0.03; // ms added to the window per task, because rendering takes longer
-const SILENCE = 40_000; // ms; idle timeout (the server sends a keepalive every 15 s)
-const LONGEST_PAUSE = 15_000; // ms; maximum reconnect backoff
+const BATCH_WINDOW_MS = 60; // ms; changes within this window are rendered in one batch
+const BATCH_MS_PER_TASK = 0.03; // ms added to the window per task, because rendering takes longer
+const IDLE_TIMEOUT_MS = 40_000; // ms; idle timeout (the server sends a keepalive every 15 s)
+const MAX_BACKOFF_MS = 15_000; // ms; maximum reconnect backoff
 
 let wake: () => void = () => undefined;
 
 /** Reconnects immediately, skipping the rest of the backoff. */
 export const reconnect = (): void => wake();
 
-async function watch(stop: AbortSignal, heard: () => void): Promise<void> {
+async function readWatchStream(stop: AbortSignal, onActivity: () => void): Promise<void> {
   const attempt = new AbortController();
-  const end = (): void => attempt.abort();
-  stop.addEventListener("abort", end);
-  let silence = setTimeout(end, SILENCE);
-  let news: Line[] = [];
+  const abortAttempt = (): void => attempt.abort();
+  stop.addEventListener("abort", abortAttempt);
+  let idleTimer = setTimeout(abortAttempt, IDLE_TIMEOUT_MS);
+  let pending: WatchMessage[] = [];
   let timer: ReturnType<typeof setTimeout> | undefined;
-  const draw = (): void => {
+  const flush = (): void => {
     timer = undefined;
-    const arrived = news;
-    news = [];
+    const lines = pending;
+    pending = [];
     batch(() => {
-      cluster.value = follow(cluster.value, arrived);
+      cluster.value = applyWatchMessages(cluster.value, lines);
       if (connection.value.state !== "live") connection.value = { state: "live" };
     });
   };
   try {
-    for await (const line of lines<Line>("/shoal/v1/cluster/watch", attempt.signal)) {
-      heard();
-      clearTimeout(silence);
-      silence = setTimeout(end, SILENCE);
+    for await (const line of streamJson<WatchMessage>("/shoal/v1/cluster/watch", attempt.signal)) {
+      onActivity();
+      clearTimeout(idleTimer);
+      idleTimer = setTimeout(abortAttempt, IDLE_TIMEOUT_MS);
       if (line.type === "still") continue;
-      news.push(line);
-      timer ??= setTimeout(draw, line.type === "all" ? 0 : TOGETHER + tasks.value.size * PER_TASK);
+      pending.push(line);
+      timer ??= setTimeout(flush, line.type === "all" ? 0 : BATCH_WINDOW_MS + tasks.value.size * BATCH_MS_PER_TASK);
     }
   } finally {
-    clearTimeout(silence);
+    clearTimeout(idleTimer);
     if (timer !== undefined) {
       clearTimeout(timer);
-      draw();
+      flush();
     }
-    stop.removeEventListener("abort", end);
+    stop.removeEventListener("abort", abortAttempt);
   }
 }
 
 /** Watches the cluster until `stop` aborts, reconnecting whenever the connection drops. */
-export async function live(stop: AbortSignal): Promise<void> {
-  let pause = 500;
+export async function watchCluster(stop: AbortSignal): Promise<void> {
+  let backoff = 500;
   while (!stop.aborted) {
-    let why = "The server ended the connection.";
+    let reason = "The server ended the connection.";
     try {
-      await watch(stop, () => (pause = 500));
+      await readWatchStream(stop, () => (backoff = 500));
     } catch (error) {
-      why = error instanceof Error ? error.message : String(error);
+      reason = error instanceof Error ? error.message : String(error);
     }
     if (stop.aborted) return;
-    connection.value = { state: "lost", why, retry: Date.now() + pause };
+    connection.value = { state: "lost", reason, retry: Date.now() + backoff };
     await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, pause);
+      const timer = setTimeout(resolve, backoff);
       wake = () => {
         clearTimeout(timer);
         resolve();
       };
       stop.addEventListener("abort", wake, { once: true });
     });
-    pause = Math.min(pause * 2, LONGEST_PAUSE);
+    backoff = Math.min(backoff * 2, MAX_BACKOFF_MS);
   }
 }

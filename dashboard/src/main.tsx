@@ -1,31 +1,31 @@
 import { render } from "preact";
 import { useEffect } from "preact/hooks";
-import { Frame } from "./frame/frame";
-import { live } from "./live";
+import { Layout } from "./layout/layout";
+import { watchCluster } from "./live";
 import { Login } from "./login";
-import { recall, session, trouble } from "./session";
+import { loadSession, session, sessionError } from "./session";
 import "./styles/index.css";
-import { Empty } from "./ui/empty";
+import { EmptyState } from "./ui/empty-state";
 
 function App() {
-  const known = session.value;
-  const inside = Boolean(known);
+  const current = session.value;
+  const isLoggedIn = Boolean(current);
   useEffect(() => {
-    if (!inside) return;
+    if (!isLoggedIn) return;
     const stop = new AbortController();
-    void live(stop.signal);
+    void watchCluster(stop.signal);
     return () => stop.abort();
-  }, [inside]);
-  if (known) return <Frame />;
-  if (known === null) return <Login />;
-  if (!trouble.value) return null;
+  }, [isLoggedIn]);
+  if (current) return <Layout />;
+  if (current === null) return <Login />;
+  if (!sessionError.value) return null;
   return (
-    <Empty title="The dashboard could not start">
-      <p>{trouble.value}</p>
-      <button onClick={() => void recall()}>Try again</button>
-    </Empty>
+    <EmptyState title="The dashboard could not start">
+      <p>{sessionError.value}</p>
+      <button onClick={() => void loadSession()}>Try again</button>
+    </EmptyState>
   );
 }
 
-void recall();
+void loadSession();
 render(<App />, document.getElementById("app")!);

@@ -1,11 +1,11 @@
 /** All pages in navigation order. Each is loaded lazily when first opened. */
 import type { ComponentType } from "preact";
-import { can } from "./session";
+import { canCall } from "./session";
 import type { IconName } from "./ui/icon";
 
 export interface PageProps {
   /** The path segments after the page name: `["ID"]` for `#/services/ID`. */
-  rest: string[];
+  segments: string[];
   query: URLSearchParams;
 }
 
@@ -15,7 +15,7 @@ export interface Page {
   icon: IconName;
   group: string;
   /** The API route that the user must be allowed to call for the page to be offered. */
-  needs?: string;
+  requiredRoute?: string;
   load: () => Promise<{ default: ComponentType<PageProps> }>;
 }
 
@@ -24,7 +24,7 @@ export const pages: Page[] = [
   { path: "nodes", title: "Nodes", icon: "nodes", group: "Cluster", load: () => import("./nodes") },
   { path: "stacks", title: "Stacks", icon: "stacks", group: "Cluster", load: () => import("./stacks") },
   { path: "services", title: "Services", icon: "services", group: "Cluster", load: () => import("./services") },
-  { path: "web", title: "Web addresses", icon: "web", group: "Cluster", load: () => import("./web") },
+  { path: "web", title: "Web addresses", icon: "web", group: "Cluster", load: () => import("./domains") },
   { path: "tasks", title: "Tasks", icon: "tasks", group: "Cluster", load: () => import("./tasks") },
   {
     path: "containers",
@@ -38,7 +38,7 @@ export const pages: Page[] = [
     title: "Images",
     icon: "images",
     group: "Cluster",
-    needs: "GET /shoal/v1/registry/usage",
+    requiredRoute: "GET /shoal/v1/registry/usage",
     load: () => import("./images"),
   },
   {
@@ -46,7 +46,7 @@ export const pages: Page[] = [
     title: "Volumes",
     icon: "volumes",
     group: "Kept for services",
-    needs: "GET /shoal/v1/cluster/volumes",
+    requiredRoute: "GET /shoal/v1/cluster/volumes",
     load: () => import("./volumes"),
   },
   {
@@ -66,15 +66,15 @@ export const pages: Page[] = [
     title: "Messages",
     icon: "bell",
     group: "Watch",
-    needs: "GET /shoal/v1/cluster/receivers",
-    load: () => import("./notify"),
+    requiredRoute: "GET /shoal/v1/cluster/receivers",
+    load: () => import("./notifications"),
   },
   {
     path: "deploy",
     title: "Deploy",
     icon: "deploy",
     group: "Act",
-    needs: "POST /dashboard/project",
+    requiredRoute: "POST /dashboard/project",
     load: () => import("./deploy"),
   },
   {
@@ -82,7 +82,7 @@ export const pages: Page[] = [
     title: "Terminal",
     icon: "terminal",
     group: "Act",
-    needs: "POST /containers/{id}/exec",
+    requiredRoute: "POST /containers/{id}/exec",
     load: () => import("./terminal"),
   },
   {
@@ -90,10 +90,11 @@ export const pages: Page[] = [
     title: "Network doctor",
     icon: "doctor",
     group: "Act",
-    needs: "POST /shoal/v1/checkup",
-    load: () => import("./network"),
+    requiredRoute: "POST /shoal/v1/checkup",
+    load: () => import("./doctor"),
   },
 ];
 
 /** Returns the pages available to the user's role. */
-export const offered = (): Page[] => pages.filter(({ needs }) => !needs || can(needs));
+export const availablePages = (): Page[] =>
+  pages.filter(({ requiredRoute }) => !requiredRoute || canCall(requiredRoute));

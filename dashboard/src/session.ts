@@ -1,9 +1,9 @@
 /** The current session: `undefined` while loading, `null` if a login is required. */
 import { effect, signal } from "@preact/signals";
-import { ApiError, get, loggedOut, send } from "./api";
-import { comeBack } from "./login/provider";
-import { link, place, replace } from "./router";
-import { keep } from "./token";
+import { ApiError, getJson, unauthorizedCount, sendJson } from "./api";
+import { finishOidcLogin } from "./login/oidc";
+import { pageUrl, currentLocation, replaceUrl } from "./router";
+import { storeToken } from "./token";
 
 export interface Session {
   user: { name: string; role: string; stacks: string[]; allowed?: string[] } | null;
@@ -13,79 +13,79 @@ export interface Session {
 }
 
 export const session = signal<Session | null | undefined>(undefined);
-export const trouble = signal(""); // error from loading the session
-export const refusal = signal(""); // error from the OpenID Connect login
+export const sessionError = signal(""); // error from loading the session
+export const oidcError = signal(""); // error from the OpenID Connect login
 
 effect(() => {
-  if (loggedOut.value) session.value = null;
+  if (unauthorizedCount.value) session.value = null;
 });
 
 /**
  * Returns whether the user's role allows changing the services of `stack` or, without a stack, allows everything. The
  * server enforces permissions; this check only hides actions that it would reject.
  */
-export function may(stack = ""): boolean {
+export function canManage(stack = ""): boolean {
   const user = session.value?.user;
   return !user || user.role === "admin" || (user.role === "deploy" && user.stacks.includes(stack));
 }
 
 /** Returns whether the user's role allows an API route, such as `POST /volumes/create`. */
-export function can(route: string): boolean {
+export function canCall(route: string): boolean {
   const user = session.value?.user;
   return !user || user.role === "admin" || (user.allowed?.includes(route) ?? false);
 }
 
-export async function recall(): Promise<void> {
-  trouble.value = "";
+export async function loadSession(): Promise<void> {
+  sessionError.value = "";
   try {
-    await enter();
-    session.value = await get<Session>("/dashboard/session");
+    await loginFromUrl();
+    session.value = await getJson<Session>("/dashboard/session");
   } catch (error) {
     if (error instanceof ApiError && error.status === 401) session.value = null;
-    else trouble.value = error instanceof Error ? error.message : String(error);
+    else sessionError.value = error instanceof Error ? error.message : String(error);
   }
 }
 
 /** Logs in with the ticket in the URL that `shoal dashboard` prints, which is valid for one browser. */
-async function enter(): Promise<void> {
-  const { page, query } = place.value;
-  if (page !== "enter") return signIn();
-  const { token } = await send<{ token: string }>("POST", "/dashboard/session", { ticket: query.get("ticket") });
-  keep(token, true);
-  replace(link(""));
+async function loginFromUrl(): Promise<void> {
+  const { page, query } = currentLocation.value;
+  if (page !== "enter") return completeOidcLogin();
+  const { token } = await sendJson<{ token: string }>("POST", "/dashboard/session", { ticket: query.get("ticket") });
+  storeToken(token, true);
+  replaceUrl(pageUrl(""));
 }
 
 /** Completes an OpenID Connect login if the provider has just redirected back. */
-async function signIn(): Promise<void> {
+async function completeOidcLogin(): Promise<void> {
   try {
-    const token = await comeBack();
-    if (token) keep(token);
+    const token = await finishOidcLogin();
+    if (token) storeToken(token);
   } catch (error) {
-    refusal.value = error instanceof Error ? error.message : String(error);
+    oidcError.value = error instanceof Error ? error.message : String(error);
   }
 }
 
 // In a tab that still shows an earlier run, opening the login URL changes only the fragment, so force a reload.
 addEventListener("hashchange", () => {
-  if (place.value.page === "enter") location.reload();
+  if (currentLocation.value.page === "enter") location.reload();
 });
 
 /** Exchanges the user's token for a session token and discards the user's token. */
 export async function login(token: string): Promise<void> {
-  keep(token);
+  storeToken(token);
   try {
-    const found = await get<Session>("/dashboard/session");
-    keep((await send<{ token: string }>("POST", "/dashboard/session")).token);
-    session.value = found;
+    const current = await getJson<Session>("/dashboard/session");
+    storeToken((await sendJson<{ token: string }>("POST", "/dashboard/session")).token);
+    session.value = current;
   } catch (error) {
-    keep("");
+    storeToken("");
     throw error;
   }
 }
 
 /** Ends the session and reloads the page, which discards all cached data and open connections. */
 export async function logout(): Promise<void> {
-  await send("DELETE", "/dashboard/session").catch(() => undefined); // the session also expires automatically
-  keep("");
+  await sendJson("DELETE", "/dashboard/session").catch(() => undefined); // the session also expires automatically
+  storeToken("");
   location.reload();
 }

@@ -1,12 +1,17 @@
 import { expect, test } from "vitest";
-import { type Line, NOTHING, type Service, type Task, follow } from "./state";
+import { type WatchMessage, EMPTY_CLUSTER, type Service, type Task, applyWatchMessages } from "./state";
 
 const task = (id: string, state = "running"): Task => ({ id, state }) as Task;
-const all: Line = { type: "all", revision: 5, tasks: [task("a"), task("b")], services: [{ id: "s" } as Service] };
+const snapshot: WatchMessage = {
+  type: "all",
+  revision: 5,
+  tasks: [task("a"), task("b")],
+  services: [{ id: "s" } as Service],
+};
 
-test("a change adds, replaces and removes, and touches nothing else", () => {
-  const before = follow(NOTHING, [all]);
-  const after = follow(before, [
+test("a change adds, replaces and removes only the listed objects", () => {
+  const before = applyWatchMessages(EMPTY_CLUSTER, [snapshot]);
+  const after = applyWatchMessages(before, [
     { type: "change", revision: 6, tasks: [task("b", "failed"), task("c")] },
     { type: "still" },
     { type: "change", revision: 7, gone: { tasks: ["a"] } },
@@ -17,16 +22,16 @@ test("a change adds, replaces and removes, and touches nothing else", () => {
   expect(before.tasks.size).toBe(2);
 });
 
-test("after a lost connection the new beginning replaces everything", () => {
-  const before = follow(NOTHING, [all]);
-  const late: Line = { type: "change", revision: 6, tasks: [task("x")] };
-  const after = follow(before, [late, { type: "all", revision: 9, tasks: [task("z")] }]);
+test("a snapshot after a reconnect replaces all state", () => {
+  const before = applyWatchMessages(EMPTY_CLUSTER, [snapshot]);
+  const late: WatchMessage = { type: "change", revision: 6, tasks: [task("x")] };
+  const after = applyWatchMessages(before, [late, { type: "all", revision: 9, tasks: [task("z")] }]);
   expect([...after.tasks.keys()]).toEqual(["z"]);
   expect(after.services.size).toBe(0);
 });
 
-test("an object that goes and comes back within one drawing is there", () => {
-  const after = follow(follow(NOTHING, [all]), [
+test("an object deleted and recreated within one batch exists", () => {
+  const after = applyWatchMessages(applyWatchMessages(EMPTY_CLUSTER, [snapshot]), [
     { type: "change", revision: 6, gone: { tasks: ["a"] } },
     { type: "change", revision: 7, tasks: [task("a", "starting")] },
   ]);

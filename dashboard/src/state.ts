@@ -79,12 +79,12 @@ interface Objects {
 }
 
 export type Kind = keyof Objects;
-export type Line =
+export type WatchMessage =
   | ({ type: "all"; revision: number } & Objects)
   | ({ type: "change"; revision: number; gone?: Partial<Record<Kind, string[]>> } & Objects)
   | { type: "still" };
 
-export const NOTHING: Cluster = {
+export const EMPTY_CLUSTER: Cluster = {
   revision: 0,
   nodes: new Map(),
   services: new Map(),
@@ -93,18 +93,18 @@ export const NOTHING: Cluster = {
 };
 
 /** Returns the state after applying `lines`. Maps of unchanged kinds keep their identity. */
-export function follow(before: Cluster, lines: readonly Line[]): Cluster {
+export function applyWatchMessages(before: Cluster, lines: readonly WatchMessage[]): Cluster {
   const last = lines.findLastIndex((line) => line.type === "all"); // a full snapshot supersedes earlier lines
-  const after = last < 0 ? { ...before } : { ...NOTHING };
-  const news = lines.slice(Math.max(last, 0)).filter((line) => line.type !== "still");
+  const after = last < 0 ? { ...before } : { ...EMPTY_CLUSTER };
+  const updates = lines.slice(Math.max(last, 0)).filter((line) => line.type !== "still");
   const merge = <T>(old: ReadonlyMap<string, T>, kind: Kind, key: (item: T) => string): ReadonlyMap<string, T> => {
     let map: Map<string, T> | undefined;
-    for (const line of news) {
-      const gone = line.type === "change" ? line.gone?.[kind] : undefined;
-      if (!line[kind] && !gone) continue;
+    for (const line of updates) {
+      const deleted = line.type === "change" ? line.gone?.[kind] : undefined;
+      if (!line[kind] && !deleted) continue;
       map ??= new Map(old);
       for (const item of (line[kind] ?? []) as T[]) map.set(key(item), item);
-      for (const id of gone ?? []) map.delete(id);
+      for (const id of deleted ?? []) map.delete(id);
     }
     return map ?? old;
   };
@@ -112,18 +112,18 @@ export function follow(before: Cluster, lines: readonly Line[]): Cluster {
   after.services = merge(after.services, "services", (service) => service.id);
   after.tasks = merge(after.tasks, "tasks", (task) => task.id);
   after.stacks = merge(after.stacks, "stacks", (stack) => stack.name);
-  after.revision = news.at(-1)?.revision ?? after.revision;
+  after.revision = updates.at(-1)?.revision ?? after.revision;
   return after;
 }
 
 /** Groups items by key, such as tasks by node or by service. */
-export function groups<T>(items: Iterable<T>, key: (item: T) => string): ReadonlyMap<string, T[]> {
-  const found = new Map<string, T[]>();
+export function groupBy<T>(items: Iterable<T>, key: (item: T) => string): ReadonlyMap<string, T[]> {
+  const groups = new Map<string, T[]>();
   for (const item of items) {
     const name = key(item);
-    const list = found.get(name);
+    const list = groups.get(name);
     if (list) list.push(item);
-    else found.set(name, [item]);
+    else groups.set(name, [item]);
   }
-  return found;
+  return groups;
 }

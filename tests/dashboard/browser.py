@@ -31,22 +31,22 @@ def chromium() -> Iterator[Browser]:
         browser.close()
 
 
-def _collect_errors(context: BrowserContext, host: str, faults: list[str]) -> None:
+def _collect_errors(context: BrowserContext, host: str, errors: list[str]) -> None:
     def on_console_message(message: ConsoleMessage) -> None:
         # The browser logs error responses and failed connections, but the page is expected to handle those.
         if message.type == "error" and not message.text.startswith(
             ("Failed to load resource", "WebSocket connection to")
         ):
-            faults.append(message.text)
+            errors.append(message.text)
 
     context.on("console", on_console_message)
-    context.on("weberror", lambda error: faults.append(str(error.error)))
-    context.on("request", lambda request: faults.extend(_foreign_request_errors(request.url, host)))
+    context.on("weberror", lambda error: errors.append(str(error.error)))
+    context.on("request", lambda request: errors.extend(_foreign_request_errors(request.url, host)))
 
 
 def _foreign_request_errors(url: str, host: str) -> list[str]:
-    found = urlsplit(url)
-    return [f"a request to {url}"] if found.scheme not in ("blob", "data") and found.netloc != host else []
+    parts = urlsplit(url)
+    return [f"a request to {url}"] if parts.scheme not in ("blob", "data") and parts.netloc != host else []
 
 
 @contextmanager
@@ -55,25 +55,23 @@ def checked_pages(browser: Browser) -> Iterator[PageOpener]:
 
     On exit, fail if any page contacted another host, violated the content security policy or threw an exception.
     """
-    faults: list[str] = []
+    errors: list[str] = []
     contexts = []
 
-    def visit(address: str, **options: object) -> Page:
+    def visit(url: str, **options: object) -> Page:
         context = browser.new_context(**{"viewport": {"width": 1280, "height": 800}, **options})
         context.set_default_timeout(90_000)
         contexts.append(context)
-        _collect_errors(context, urlsplit(address).netloc, faults)
+        _collect_errors(context, urlsplit(url).netloc, errors)
         page = context.new_page()
-        page.on(
-            "websocket", lambda socket: faults.extend(_foreign_request_errors(socket.url, urlsplit(address).netloc))
-        )
-        page.goto(address)
+        page.on("websocket", lambda socket: errors.extend(_foreign_request_errors(socket.url, urlsplit(url).netloc)))
+        page.goto(url)
         return page
 
     yield visit
     for context in contexts:
         context.close()
-    assert not faults, "\n".join(faults)
+    assert not errors, "\n".join(errors)
 
 
 def navigate(page: Page, *parts: str) -> None:

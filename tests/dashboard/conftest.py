@@ -19,30 +19,30 @@ expect.set_options(timeout=90_000)  # long enough for a busy machine
 @pytest.fixture(scope="session")
 def browser() -> Iterator[Browser]:
     assert (DASHBOARD_DIST / "index.html").exists(), "the page is not built: make dashboard"
-    with chromium() as made:
-        yield made
+    with chromium() as instance:
+        yield instance
 
 
 @pytest.fixture
 def visit(browser: Browser) -> Iterator[PageOpener]:
-    with checked_pages(browser) as made:
-        yield made
+    with checked_pages(browser) as opener:
+        yield opener
 
 
 @pytest.fixture(scope="module")
-def opened(shoald: Daemon, browser: Browser) -> Iterator[Page]:
+def shared_page(shoald: Daemon, browser: Browser) -> Iterator[Page]:
     """Open `shoal dashboard` for the module's node."""
-    with open_dashboard(browser, shoald) as made:
-        yield made
+    with open_dashboard(browser, shoald) as dashboard:
+        yield dashboard
 
 
 @pytest.fixture
-def page(opened: Page, request: pytest.FixtureRequest) -> Page:
-    """Reset the shared page and reload it at the route in the test module's PLACE."""
-    opened.set_viewport_size(DESKTOP)
-    opened.emulate_media(color_scheme="light")
-    open_route(opened, request.module.PLACE, fresh=True)
-    return opened
+def page(shared_page: Page, request: pytest.FixtureRequest) -> Page:
+    """Reset the shared page and reload it at the route in the test module's INITIAL_ROUTE."""
+    shared_page.set_viewport_size(DESKTOP)
+    shared_page.emulate_media(color_scheme="light")
+    open_route(shared_page, request.module.INITIAL_ROUTE, fresh=True)
+    return shared_page
 
 
 class MockServerThread:
@@ -79,7 +79,7 @@ class MockServerThread:
             self._wait(self._runner.cleanup())
             self._runner = None
 
-    def do(self, action: Callable[[], object]) -> None:
+    def run_in_loop(self, action: Callable[[], object]) -> None:
         """Run `action` on the server's event loop."""
 
         async def run() -> None:
@@ -97,13 +97,13 @@ class MockServerThread:
 @pytest.fixture
 def serve() -> Iterator[Callable[..., MockServerThread]]:
     """Provide a function that serves a generated cluster with the given number of tasks."""
-    made: list[MockServerThread] = []
+    servers: list[MockServerThread] = []
 
     def start(tasks: int, **options: object) -> MockServerThread:
-        served = MockServerThread(MockDashboardServer(generate_cluster(tasks, **options)))
-        made.append(served)
-        return served
+        server = MockServerThread(MockDashboardServer(generate_cluster(tasks, **options)))
+        servers.append(server)
+        return server
 
     yield start
-    for served in made:
-        served.close()
+    for server in servers:
+        server.close()

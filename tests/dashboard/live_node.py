@@ -20,10 +20,10 @@ XSS_PAYLOAD = "<b>bold</b><img src=x onerror=window.broken=1><script>window.brok
 @contextmanager
 def running_node(*flags: str) -> Iterator[tuple[Daemon, Services]]:
     """Start a daemon with the busybox image loaded."""
-    with daemon(*flags) as made:
-        made.docker("load", "-i", str(busybox_archive()))
-        services = Services(made)
-        yield made, services
+    with daemon(*flags) as shoald:
+        shoald.docker("load", "-i", str(busybox_archive()))
+        services = Services(shoald)
+        yield shoald, services
         services.close()
 
 
@@ -45,16 +45,16 @@ def _dashboard(shoald: Daemon) -> Iterator[str]:
 @contextmanager
 def open_dashboard(browser: Browser, shoald: Daemon) -> Iterator[Page]:
     """Open the dashboard. On exit, assert that no user-supplied markup was executed."""
-    with _dashboard(shoald) as address, checked_pages(browser) as visit:
-        page = visit(address, viewport=DESKTOP, permissions=["clipboard-read", "clipboard-write"])
+    with _dashboard(shoald) as url, checked_pages(browser) as visit:
+        page = visit(url, viewport=DESKTOP, permissions=["clipboard-read", "clipboard-write"])
         expect(page.locator("main h1")).to_be_visible()
         yield page
         assert not page.evaluate("() => window.broken")
 
 
-def open_route(page: Page, place: str, *, fresh: bool = False) -> None:
-    """Navigate to the route `#/place`. With `fresh`, reload to discard the page's state."""
-    page.evaluate("hash => { location.hash = hash }", f"#/{place}")
+def open_route(page: Page, route: str, *, fresh: bool = False) -> None:
+    """Navigate to the route `#/route`. With `fresh`, reload to discard the page's state."""
+    page.evaluate("hash => { location.hash = hash }", f"#/{route}")
     if fresh:
         page.reload()
     expect(page.locator("main h1")).to_be_visible()

@@ -48,14 +48,14 @@ def generate_cluster(tasks, nodes=None, seed=1):
     for i in range(max(4, min(400, tasks // 12))):
         stack = STACKS[i % 4] if i < 200 else None
         name = f"{NAMES[i % 10]}{i // 10 or ''}"
-        wanted = 0
+        replicas = 0
         services.append(
             {
                 "id": f"service{i:04}",
                 "name": f"{stack}_{name}" if stack else name,
                 "stack": stack,
                 "mode": "replicated",
-                "wanted": wanted,
+                "wanted": replicas,
                 "image": f"registry.example/{name}:1.{i}",
                 "ports": [f"{8000 + i}:80/tcp"] if i % 3 == 0 else [],
                 "urls": [f"https://shop{i}.example.com"] if i % 4 == 0 else [],
@@ -99,15 +99,15 @@ def generate_cluster(tasks, nodes=None, seed=1):
 def generate_routes(cluster):
     """Return the services' routes in API format, including a pending certificate, a failed one and a node with a port conflict."""
     now = datetime.now(UTC)
-    taken = {"host-3": "nginx has port 443"}
-    found = []
-    for i, service in enumerate(one for one in cluster["services"] if one["urls"]):
-        wrong = {1: "its certificate is on the way", 2: "shop8.example.com: DNS has no address for it (NXDOMAIN)"}.get(
+    port_conflicts = {"host-3": "nginx has port 443"}
+    routes = []
+    for i, service in enumerate(candidate for candidate in cluster["services"] if candidate["urls"]):
+        error = {1: "its certificate is on the way", 2: "shop8.example.com: DNS has no address for it (NXDOMAIN)"}.get(
             i
         )
-        until = None if wrong else (now + timedelta(days=80 - i)).isoformat()
-        life = {"Since": (now - timedelta(days=10 + i)).isoformat(), "Until": until}
-        found.append(
+        until = None if error else (now + timedelta(days=80 - i)).isoformat()
+        validity = {"Since": (now - timedelta(days=10 + i)).isoformat(), "Until": until}
+        routes.append(
             {
                 "Address": service["urls"][0].removeprefix("https://"),
                 "URL": service["urls"][0],
@@ -115,17 +115,20 @@ def generate_routes(cluster):
                 "ServiceID": service["id"],
                 "Port": 8000,
                 "Settings": {"Strip": True, "Allow": ["10.0.0.0/8"], "Rate": "20/s"} if i == 0 else {},
-                "Certificate": {"Issuer": "Let's Encrypt (R11)", "Renewal": until, **life} if until else None,
+                "Certificate": {"Issuer": "Let's Encrypt (R11)", "Renewal": until, **validity} if until else None,
                 "Pending": i == 1,
                 "Until": until,
-                "Troubles": [*([wrong] if wrong else []), *(f"node {name}: {why}" for name, why in taken.items())],
-                "Nodes": taken,
+                "Troubles": [
+                    *([error] if error else []),
+                    *(f"node {name}: {why}" for name, why in port_conflicts.items()),
+                ],
+                "Nodes": port_conflicts,
                 "Steps": {
                     "node host-3: nginx has port 443": "free it, or let DNS name other nodes; `ss -lntp` shows more"
                 },
             }
         )
-    return found
+    return routes
 
 
 def generate_volumes(cluster):
@@ -140,27 +143,27 @@ def generate_volumes(cluster):
         {"Aside": [{"Node": hosts[1]["name"], "Name": "data.before-2"}]},
         {"Trouble": f"no other node can have a copy: too little free space for 40GB: {hosts[1]['name']}", "Copies": []},
     ]
-    found = [{"Name": "cache", "Home": "", "Nodes": [{"Name": hosts[0]["name"], "State": "ready"}], "Services": []}]
+    volumes = [{"Name": "cache", "Home": "", "Nodes": [{"Name": hosts[0]["name"], "State": "ready"}], "Services": []}]
     for service, state in zip(cluster["services"], states, strict=False):
-        home = next(host for host in hosts if host["name"] == state.get("Home", hosts[0]["name"]))
-        copy = {"Node": hosts[1]["name"], "State": "ready", "Taken": (now - timedelta(seconds=40)).isoformat()}
-        found.append(
+        primary = next(host for host in hosts if host["name"] == state.get("Home", hosts[0]["name"]))
+        replica = {"Node": hosts[1]["name"], "State": "ready", "Taken": (now - timedelta(seconds=40)).isoformat()}
+        volumes.append(
             {
                 "Name": f"{service['name']}_data",
-                "Home": home["name"],
-                "Nodes": [{"Name": home["name"], "State": home["state"]}],
+                "Home": primary["name"],
+                "Nodes": [{"Name": primary["name"], "State": primary["state"]}],
                 "Services": [service["name"]],
                 "Size": 40 * 10**9,
                 "Wanted": 1,
-                "Copies": [copy],
+                "Copies": [replica],
                 **state,
             }
         )
-    return found
+    return volumes
 
 
 class MockDashboardServer:
-    """Serves one generated cluster. Tests modify it with `change` and close all watch streams with `cut`."""
+    """Serves one generated cluster. Tests modify it with `change` and close all watch streams with `close_streams`."""
 
     def __init__(self, cluster):
         self.cluster = cluster
@@ -171,47 +174,47 @@ class MockDashboardServer:
         self.role = "admin"
 
     def app(self):
-        app = web.Application(middlewares=[self._guard])
+        app = web.Application(middlewares=[self._authenticate])
         app.router.add_get("/dashboard/", self._index)
         app.router.add_get("/dashboard/session", self._session)
-        app.router.add_post("/dashboard/session", self._enter)
+        app.router.add_post("/dashboard/session", self._login)
         app.router.add_get(SIGN_IN_PATH, self._provider)
         app.router.add_post(TICKET_PATH, self._ticket)
         app.router.add_get("/shoal/v1/cluster/watch", self._watch)
         app.router.add_get("/shoal/v1/cluster/usage", self._usage)
         app.router.add_get("/shoal/v1/cluster/volumes", self._volumes)
-        app.router.add_get("/volumes", self._own_volumes)
+        app.router.add_get("/volumes", self._local_volumes)
         app.router.add_get("/shoal/v1/cluster/web", self._web)
         app.router.add_get("/shoal/v1/cluster/web/settings", self._web_settings)
         app.router.add_static("/dashboard/", DASHBOARD_DIST)
-        app.router.add_route("*", "/{path:.*}", self._rest)
+        app.router.add_route("*", "/{path:.*}", self._not_found)
         app.on_shutdown.append(self._stop)
         return app
 
-    def change(self, gone=None, **kinds):
+    def change(self, deleted=None, **kinds):
         self.revision += 1
         for kind, items in kinds.items():
-            known = {item["id"]: item for item in self.cluster[kind]}
-            self.cluster[kind] = list((known | {item["id"]: item for item in items}).values())
-        for kind, ids in (gone or {}).items():
+            by_id = {item["id"]: item for item in self.cluster[kind]}
+            self.cluster[kind] = list((by_id | {item["id"]: item for item in items}).values())
+        for kind, ids in (deleted or {}).items():
             self.cluster[kind] = [item for item in self.cluster[kind] if item["id"] not in ids]
         for queue in self.streams:
-            queue.put_nowait({"type": "change", "revision": self.revision, "gone": gone or {}, **kinds})
+            queue.put_nowait({"type": "change", "revision": self.revision, "gone": deleted or {}, **kinds})
 
-    def cut(self):
+    def close_streams(self):
         for queue in self.streams:
             queue.put_nowait(None)
 
     async def _stop(self, _app):
-        self.cut()
+        self.close_streams()
 
     @web.middleware
-    async def _guard(self, request, handler):
-        file = (
+    async def _authenticate(self, request, handler):
+        is_public = (
             request.path.startswith("/dashboard/") and request.path not in ("/dashboard/session", TICKET_PATH)
         ) or request.path == SIGN_IN_PATH
-        shown = tickets.bearer_token(request) or self.tickets.redeem(tickets.request_ticket_key(request)).decode()
-        if self.token and not file and shown != self.token:
+        token = tickets.bearer_token(request) or self.tickets.redeem(tickets.request_ticket_key(request)).decode()
+        if self.token and not is_public and token != self.token:
             return web.json_response({"message": "No user has this token."}, status=401)
         response = await handler(request)
         if not response.prepared:
@@ -227,19 +230,19 @@ class MockDashboardServer:
         return web.json_response({"ticket": ticket})
 
     async def _session(self, _request):
-        known = {
+        account = {
             "name": "ann",
             "role": self.role,
             "stacks": ["shop"],
             "allowed": route_policy.allowed_routes(self.role),
         }
-        user = known if self.token else None
+        user = account if self.token else None
         return web.json_response({"user": user, "server": "host-1", "version": "0.2.0"})
 
     async def _provider(self, _request):
         return web.json_response({"address": "", "name": ""})
 
-    async def _enter(self, _request):
+    async def _login(self, _request):
         return web.json_response({"token": self.token})
 
     async def _watch(self, request):
@@ -263,7 +266,7 @@ class MockDashboardServer:
     async def _volumes(self, _request):
         return web.json_response(generate_volumes(self.cluster))
 
-    async def _own_volumes(self, _request):
+    async def _local_volumes(self, _request):
         return web.json_response({"Volumes": [{"Name": "cache"}]})
 
     async def _web_settings(self, _request):
@@ -276,11 +279,11 @@ class MockDashboardServer:
         await response.prepare(request)
         with contextlib.suppress(ConnectionError):  # the browser disconnected
             while True:
-                await response.write(json.dumps(self._used()).encode() + b"\n")
+                await response.write(json.dumps(self._sample_usage()).encode() + b"\n")
                 await asyncio.sleep(3)
         return response
 
-    def _used(self):
+    def _sample_usage(self):
         rng = random.Random()
         tasks = {
             task["id"]: [
@@ -293,14 +296,14 @@ class MockDashboardServer:
             if task["state"] == "running"
         }
         nodes = {node["id"]: [rng.random() * node["cpus"], node["memory"] // 3] for node in self.cluster["nodes"]}
-        asked = {
+        requests = {
             service["name"]: [[0, rng.uniform(20, 30), 1, rng.random(), rng.random() / 9], 0, rng.uniform(0.01, 0.02)]
             for service in self.cluster["services"]
             if service["urls"]
         }
-        return {"at": time.time(), "tasks": tasks, "nodes": nodes, "web": asked}
+        return {"at": time.time(), "tasks": tasks, "nodes": nodes, "web": requests}
 
-    async def _rest(self, request):
+    async def _not_found(self, request):
         return web.json_response({"message": f"The mock has no {request.path}."}, status=404)
 
 
@@ -310,27 +313,33 @@ async def _simulate_task_failures(mock):
         task = random.choice([task for task in mock.cluster["tasks"] if task["state"] == "running"])
         now = int(time.time())
         failed = task | {"state": "failed", "desired": "shutdown", "error": "task: non-zero exit (1)", "since": now}
-        fresh = task | {"id": f"{task['id']}-{now}", "state": "starting", "created": now, "since": now, "healthy": None}
-        mock.change(tasks=[failed, fresh])
+        replacement = task | {
+            "id": f"{task['id']}-{now}",
+            "state": "starting",
+            "created": now,
+            "since": now,
+            "healthy": None,
+        }
+        mock.change(tasks=[failed, replacement])
         await asyncio.sleep(2)
-        mock.change(tasks=[fresh | {"state": "running"}])
+        mock.change(tasks=[replacement | {"state": "running"}])
         await asyncio.sleep(1)
 
 
 async def main():
-    options = argparse.ArgumentParser(description=__doc__)
-    options.add_argument("--tasks", type=int, default=60)
-    options.add_argument("--port", type=int, default=8900)
-    options.add_argument("--token", help="log in by this token")
-    options.add_argument("--still", action="store_true", help="nothing changes by itself")
-    chosen = options.parse_args()
-    mock = MockDashboardServer(generate_cluster(chosen.tasks))
-    mock.token = chosen.token
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--tasks", type=int, default=60)
+    parser.add_argument("--port", type=int, default=8900)
+    parser.add_argument("--token", help="require this token for login")
+    parser.add_argument("--still", action="store_true", help="do not simulate task failures")
+    args = parser.parse_args()
+    mock = MockDashboardServer(generate_cluster(args.tasks))
+    mock.token = args.token
     runner = web.AppRunner(mock.app())
     await runner.setup()
-    await web.TCPSite(runner, "127.0.0.1", chosen.port).start()
-    print(f"http://127.0.0.1:{chosen.port}/dashboard/")  # noqa: T201
-    await (asyncio.Event().wait() if chosen.still else _simulate_task_failures(mock))
+    await web.TCPSite(runner, "127.0.0.1", args.port).start()
+    print(f"http://127.0.0.1:{args.port}/dashboard/")  # noqa: T201
+    await (asyncio.Event().wait() if args.still else _simulate_task_failures(mock))
 
 
 if __name__ == "__main__":

@@ -38,8 +38,8 @@ def shop_cluster(name: str, managers: int, workers: int) -> Iterator[Lab]:
     lab = Lab.up(Folder.named(name), Blueprint(managers=managers, workers=workers))
     try:
         Cluster(lab.hosts).form()
-        with TemporaryDirectory() as folder:
-            file = Path(folder, "images.tar")
+        with TemporaryDirectory() as directory:
+            file = Path(directory, "images.tar")
             file.write_bytes(archive([busybox_layer()], IMAGES))
             lab.load(file)
         first = lab.managers[0]

@@ -2,7 +2,7 @@
 import Provider from "oidc-provider";
 
 const [port, group, ...redirects] = process.argv.slice(2);
-const account = (_, id) => ({
+const findAccount = (_, id) => ({
   accountId: id,
   claims: () => ({ sub: id, preferred_username: id, groups: [group] }),
 });
@@ -18,7 +18,7 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
   ],
   claims: { openid: ["sub"], profile: ["preferred_username"], groups: ["groups"] },
   scopes: ["openid", "profile", "groups", "offline_access"],
-  findAccount: account,
+  findAccount,
   issueRefreshToken: () => true,
   pkce: { required: () => true },
 });

@@ -18,24 +18,24 @@ from tests.harness.wait import until
 @pytest.fixture(scope="module")
 def cluster():
     """Start a manager and a worker, both with the busybox image."""
-    with daemon_cluster(1, 1) as made:
-        for one in made.daemons:
-            one.docker("load", "-i", str(busybox_archive()))
-        yield made
+    with daemon_cluster(1, 1) as started:
+        for daemon in started.daemons:
+            daemon.docker("load", "-i", str(busybox_archive()))
+        yield started
 
 
 @pytest.fixture(scope="module")
 def page(cluster, browser):
-    with open_dashboard(browser, cluster[0]) as opened:
-        yield opened
+    with open_dashboard(browser, cluster[0]) as dashboard:
+        yield dashboard
 
 
 @pytest.fixture
 def services(cluster):
-    made = Services(cluster[0])
-    yield made
-    made.remove_all()
-    made.close()
+    client = Services(cluster[0])
+    yield client
+    client.remove_all()
+    client.close()
     until(
         lambda: not cluster[0].ask("/tasks") and not cluster[1].ask("/containers/json", all="1"),
         "the tasks are deleted, also on the worker",
@@ -50,14 +50,14 @@ def test_overview_lists_failures_first_with_reason(page, services):
     """The reason contains markup from the user's command, which must be escaped."""
     navigate(page, "")
     expect(page.get_by_role("heading", name="All is well")).to_be_visible()
-    expect(page.locator(".overview-box")).to_have_count(2)
+    expect(page.locator(".overview-card")).to_have_count(2)
     services.create("fine", "--replicas", "2")
     services.create("broken", "--restart-condition", "none", command=(XSS_PAYLOAD,))
-    wrong = page.get_by_role("region", name="What is wrong")
-    expect(wrong.get_by_role("link").first).to_contain_text("broken is down")
-    expect(wrong.get_by_role("link").first).to_contain_text("<b>bold</b>")
+    problems = page.get_by_role("region", name="What is wrong")
+    expect(problems.get_by_role("link").first).to_contain_text("broken is down")
+    expect(problems.get_by_role("link").first).to_contain_text("<b>bold</b>")
     assert page.locator("main b, main img").count() == 0
-    wrong.get_by_role("link").first.click()
+    problems.get_by_role("link").first.click()
     expect(page.locator("h1")).to_have_text("broken")
     expect(page.locator(".notice")).to_contain_text("<b>bold</b>")
 
@@ -333,8 +333,8 @@ def test_stack_rollback_and_removal(page, cluster, services, tmp_path):
         file.write_text(
             f"services:\n  web:\n    image: busybox:latest\n    command: sleep 1000\n    environment: {{MODE: {mode}}}\n"
         )
-        done = cluster[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
-        assert done.returncode == 0, done.stderr
+        result = cluster[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
+        assert result.returncode == 0, result.stderr
     navigate(page, "stacks")
     page.get_by_role("link", name="shop", exact=True).click()
     expect(page.get_by_role("link", name="shop_web")).to_be_visible()
@@ -345,7 +345,7 @@ def test_stack_rollback_and_removal(page, cluster, services, tmp_path):
     expect(dialog).to_be_hidden()
     until(
         lambda: services.inspect("shop_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["MODE=one"],
-        "the stack is as it was",
+        "the stack is rolled back",
     )
     button(page, "Take down").click()
     button(page.get_by_role("dialog"), "Take down").click()
@@ -360,8 +360,8 @@ def test_volume_replication_backup_move_and_removal(cluster, page, services, tmp
     row = page.get_by_role("table", name="Volumes").locator("tbody tr").filter(has_text="data")
     expect(row).to_contain_text("copied")
     row.get_by_role("link", name="data", exact=True).click()
-    copies = page.get_by_role("table", name="Copies")
-    expect(copies).to_contain_text("there")
+    replicas = page.get_by_role("table", name="Copies")
+    expect(replicas).to_contain_text("there")
 
     button(page, "Back up").click()
     dialog = page.get_by_role("dialog")
@@ -370,16 +370,16 @@ def test_volume_replication_backup_move_and_removal(cluster, page, services, tmp
     expect(page.get_by_text("data is saved in nas.")).to_be_visible()
 
     def primary_ids():
-        return [one["HomeID"] for one in node.ask("/shoal/v1/cluster/volumes") if one["Name"] == "data"]
+        return [volume["HomeID"] for volume in node.ask("/shoal/v1/cluster/volumes") if volume["Name"] == "data"]
 
     before = primary_ids()
     button(page, "Move").click()
     button(dialog, "Move").click()
-    until(lambda: primary_ids() != before, "it is on the other node")
+    until(lambda: primary_ids() != before, "the volume has moved")
     expect(button(page, "Move")).to_be_visible()
 
     services.remove_all()
     button(page, "Remove").click()
     button(dialog, "Remove").click()
     expect(page.get_by_text("data is removed.")).to_be_visible()
-    until(lambda: not primary_ids(), "it is gone")
+    until(lambda: not primary_ids(), "the volume is deleted")

@@ -23,13 +23,13 @@ INVALID_COMPOSE_FILE = """services:
     networks: [nowhere]
 """
 
-PLACE = "deploy"  # initial route of the `page` fixture
+INITIAL_ROUTE = "deploy"  # opened by the `page` fixture
 
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with running_node() as (made, _):
-        yield made
+    with running_node() as (daemon, _):
+        yield daemon
 
 
 def show_plan(page: Page, stack: str, text: str) -> None:
@@ -45,14 +45,14 @@ def deploy(page: Page, stack: str) -> None:
 
 def test_compose_errors_link_to_their_line(page: Page) -> None:
     show_plan(page, "shop", INVALID_COMPOSE_FILE)
-    wrong = page.locator(".deploy-wrong li")
-    expect(wrong.filter(has_text="invalid port 'many'")).to_be_visible()
+    errors = page.locator(".deploy-errors li")
+    expect(errors.filter(has_text="invalid port 'many'")).to_be_visible()
     button(page, "Line 5").click()
     editor = page.get_by_label("Compose file")
     read_selection = "(area) => area.value.slice(area.selectionStart, area.selectionEnd)"
     until(lambda: editor.evaluate(read_selection) == "    networks: [nowhere]", "the editor selects line 5")
     show_plan(page, "shop", "services:\n\tweb: {}")
-    expect(wrong).to_contain_text("indent with spaces, not with tabs")
+    expect(errors).to_contain_text("indent with spaces, not with tabs")
 
 
 def test_stack_is_planned_deployed_updated_and_rolled_back(page: Page, shoald: Daemon) -> None:

@@ -25,12 +25,12 @@ echo '{"level":"error","msg":"no answer of <b>db</b>","status":500}'
 echo '{"level":"info","msg":"served","status":200}'
 sleep 100000"""
 
-PLACE = "logs"  # initial route of the `page` fixture
+INITIAL_ROUTE = "logs"  # opened by the `page` fixture
 
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with running_node() as (made, services):
+    with running_node() as (daemon, services):
         services.create("talk", "--replicas", "2", command=("sh", "-c", COUNTER_SCRIPT))
         services.create("many", command=("sh", "-c", "seq 1 60000; sleep 100000"))
         services.create("json", "--label", "com.docker.stack.namespace=shop", command=("sh", "-c", JSON_LOG_SCRIPT))
@@ -41,13 +41,13 @@ def shoald() -> Iterator[Daemon]:
         services.until_running("screen", 1)
         services.until_running("json", 1)
         until(lambda: [task["Status"]["State"] for task in services.tasks("once")] == ["complete"], "once has exited")
-        yield made
+        yield daemon
 
 
 def rendered_counters(page: Page, name: str) -> list[int]:
     """Return the counter values in the rendered log lines of the named task."""
     texts = page.locator(".logs-line", has=page.locator(".logs-task", has_text=name)).all_inner_texts()
-    return [int(found[1]) for text in texts if (found := re.search(r"count (\d+)", text))]
+    return [int(match[1]) for text in texts if (match := re.search(r"count (\d+)", text))]
 
 
 def test_service_log_streams_and_escapes_markup(page: Page) -> None:
@@ -56,10 +56,10 @@ def test_service_log_streams_and_escapes_markup(page: Page) -> None:
     expect(lines.filter(has_text=XSS_PAYLOAD).first).to_be_visible()
     assert page.locator(".logs-lines :is(b, img, script)").count() == 0
     expect(page.locator(".logs-line.stderr").first).to_contain_text(XSS_PAYLOAD)
-    expect(page.locator(".logs-text .ink-2").first).to_have_text("green")
+    expect(page.locator(".logs-text .fg-2").first).to_have_text("green")
     expect(page.locator(".logs-task").filter(has_text="talk.2").first).to_be_visible()
     last = max(until(lambda: rendered_counters(page, "talk.1"), "the page shows lines of talk.1"))
-    until(lambda: max(rendered_counters(page, "talk.1")) > last, "new lines appear by themselves, at the end")
+    until(lambda: max(rendered_counters(page, "talk.1")) > last, "new lines are appended")
 
 
 def test_search_highlights_and_filters_lines(page: Page) -> None:
@@ -69,7 +69,7 @@ def test_search_highlights_and_filters_lines(page: Page) -> None:
     expect(page.locator("output")).to_have_text("2 lines")
     search.press("Enter")
     expect(page.locator("output")).to_have_text("2 of 2")
-    expect(page.locator(".logs-line.here mark")).to_have_text("count 2 ")
+    expect(page.locator(".logs-line.current mark")).to_have_text("count 2 ")
     page.get_by_label("Only matches").check()
     expect(page.locator(".logs-line[data-line]")).to_have_count(2)
 
@@ -111,7 +111,7 @@ def test_pause_freezes_output_until_resumed(page: Page, shoald: Daemon) -> None:
     until(lambda: count_logged_lines() > logged + 6, "the tasks have logged more lines", every=0.3)
     assert rendered_counters(page, "talk.1") == before
     button(page, "Go on").click()
-    until(lambda: max(rendered_counters(page, "talk.1")) > max(before) + 2, "it goes on")
+    until(lambda: max(rendered_counters(page, "talk.1")) > max(before) + 2, "the log resumes")
 
 
 def test_long_log_is_virtualized_and_keeps_scroll_position(page: Page) -> None:
@@ -153,15 +153,15 @@ def test_tty_tasks_and_exited_tasks_have_logs(page: Page) -> None:
 
 def test_lost_connection_is_shown_and_log_resumes_without_gaps(page: Page, shoald: Daemon) -> None:
     select_by_label(page, "Service", "talk")
-    until(lambda: rendered_counters(page, "talk.1"), "lines are there")
+    until(lambda: rendered_counters(page, "talk.1"), "the page shows lines of talk.1")
     shoald.kill()
     expect(page.locator(".logs-state")).to_contain_text("Connection lost")
-    expect(page.locator(".lost")).to_be_visible()
+    expect(page.locator(".connection-banner")).to_be_visible()
     last = max(rendered_counters(page, "talk.1"))
     shoald.start()
-    until(lambda: max(rendered_counters(page, "talk.1")) > last + 3, "the log goes on", timeout=60)
+    until(lambda: max(rendered_counters(page, "talk.1")) > last + 3, "the log resumes", timeout=60)
     page.get_by_label("Search in the log").fill("count")
     page.get_by_label("Only matches").check()
-    found = rendered_counters(page, "talk.1")
-    assert found == [*range(found[0], found[0] + len(found))]
-    expect(page.locator(".lost")).to_have_count(0)
+    counters = rendered_counters(page, "talk.1")
+    assert counters == [*range(counters[0], counters[0] + len(counters))]
+    expect(page.locator(".connection-banner")).to_have_count(0)

@@ -40,9 +40,9 @@ XSS_PAYLOAD = "<img src=x onerror='window.broken=true'><b>bold</b>"
 
 def test_dashboard_handles_10_000_tasks(visit, serve):
     """The overview shows the whole cluster, lists render only the visible rows, and changes arrive without polling."""
-    served = serve(10_000)
-    page = visit(served.address)
-    expect(page.locator(".overview-box")).to_have_count(200)
+    server = serve(10_000)
+    page = visit(server.address)
+    expect(page.locator(".overview-card")).to_have_count(200)
     expect(page.get_by_text("200 nodes, 400 services")).to_be_visible()
     navigate(page, "tasks")
     expect(page.locator("main").get_by_text("10,000 tasks")).to_be_visible()
@@ -56,39 +56,39 @@ def test_dashboard_handles_10_000_tasks(visit, serve):
     page.keyboard.press("/")
     page.keyboard.type("web.3 host")
     expect(table.locator("tbody a").first).to_have_text(re.compile(r"web\.3"))
-    asked = []
+    fetched_urls = []
     # ignores icons
-    page.on("request", lambda request: asked.extend([request.url] * (request.resource_type == "fetch")))
-    task = next(task for task in served.mock.cluster["tasks"] if task["service"] == "service0000" and task["slot"] == 3)
+    page.on("request", lambda request: fetched_urls.extend([request.url] * (request.resource_type == "fetch")))
+    task = next(task for task in server.mock.cluster["tasks"] if task["service"] == "service0000" and task["slot"] == 3)
     failed = task | {"state": "failed", "error": "exit code 42", "desired": "shutdown"}
-    served.do(lambda: served.mock.change(tasks=[failed]))
+    server.run_in_loop(lambda: server.mock.change(tasks=[failed]))
     expect(table.get_by_text("exit code 42")).to_be_visible()
-    assert asked == []
+    assert fetched_urls == []
 
 
 def test_lost_connection_is_shown_and_recovers(visit, serve):
     """The page shows a notice, keeps its stale data, and recovers automatically."""
-    served = serve(30)
-    page = visit(served.address)
+    server = serve(30)
+    page = visit(server.address)
     expect(page.get_by_text("3 nodes")).to_be_visible()
-    served.stop()
+    server.stop()
     notice = page.get_by_role("alert").get_by_text("Connection lost.")
     expect(notice).to_be_visible()
     expect(page.get_by_text("3 nodes")).to_be_visible()
-    served.mock.cluster["nodes"].pop()
-    served.start()
+    server.mock.cluster["nodes"].pop()
+    server.start()
     expect(page.get_by_text("2 nodes")).to_be_visible()
     expect(notice).to_be_hidden()
 
 
 @pytest.mark.parametrize("width", [360, 768, 900, 1280])
 def test_lists_show_states_at_every_width(visit, serve, width):
-    served = serve(60)
-    page = visit(served.address, viewport={"width": width, "height": 800})
-    for place in ("services", "nodes", "web", "tasks"):
-        navigate(page, place)
+    server = serve(60)
+    page = visit(server.address, viewport={"width": width, "height": 800})
+    for route in ("services", "nodes", "web", "tasks"):
+        navigate(page, route)
         state = page.get_by_role("columnheader", name="State")
-        assert state.bounding_box()["width"] >= 90, place
+        assert state.bounding_box()["width"] >= 90, route
     page.get_by_label("Search tasks").fill("nothing like this")
     expect(page.get_by_text("Nothing matches")).to_be_visible()
 
@@ -97,16 +97,16 @@ def test_lists_show_states_at_every_width(visit, serve, width):
 _RECORD_SCROLL_POSITIONS = """() => {
   const title = () => document.querySelector("h1").textContent;
   let last = title();
-  window.places = {};
+  window.scrollPositions = {};
   new MutationObserver(() => {
-    if (title() !== last) places[(last = title())] = scrollY;
+    if (title() !== last) scrollPositions[(last = title())] = scrollY;
   }).observe(document.body, { subtree: true, childList: true, characterData: true });
 }"""
 
 
 def test_navigation_resets_scroll_and_back_restores_it(visit, serve):
-    served = serve(400)
-    page = visit(f"{served.address}#/tasks", **PHONE)
+    server = serve(400)
+    page = visit(f"{server.address}#/tasks", **PHONE)
     expect(page.locator("tbody a").first).to_be_visible()
     page.evaluate("scrollTo(0, 6000)")
     page.evaluate(_RECORD_SCROLL_POSITIONS)
@@ -119,11 +119,13 @@ def test_navigation_resets_scroll_and_back_restores_it(visit, serve):
     page.go_back()
     expect(page.locator("h1")).to_have_text("Tasks")
     assert page.evaluate("scrollY") == 6000
-    assert page.evaluate("places") == {name: 0, "Tasks": 6000}, "no page is ever shown at another place"
+    assert page.evaluate("scrollPositions") == {name: 0, "Tasks": 6000}, (
+        "a page was rendered at the wrong scroll position"
+    )
 
 
 def test_user_supplied_text_is_escaped(visit, serve):
-    served = serve(12)
+    server = serve(12)
     for kind, field in (
         ("nodes", "name"),
         ("nodes", "reason"),
@@ -131,11 +133,11 @@ def test_user_supplied_text_is_escaped(visit, serve):
         ("services", "image"),
         ("stacks", "by"),
     ):
-        served.mock.cluster[kind][0][field] = XSS_PAYLOAD
-    served.mock.cluster["services"][0]["stack"] = XSS_PAYLOAD
-    served.mock.cluster["stacks"][0]["name"] = XSS_PAYLOAD
-    served.mock.cluster["tasks"][0] |= {"error": XSS_PAYLOAD, "state": "failed"}
-    page = visit(served.address)
+        server.mock.cluster[kind][0][field] = XSS_PAYLOAD
+    server.mock.cluster["services"][0]["stack"] = XSS_PAYLOAD
+    server.mock.cluster["stacks"][0]["name"] = XSS_PAYLOAD
+    server.mock.cluster["tasks"][0] |= {"error": XSS_PAYLOAD, "state": "failed"}
+    page = visit(server.address)
     for path in PAGES:
         navigate(page, path[1:])
         assert page.locator("main b, main img").count() == 0, path
@@ -146,12 +148,12 @@ def test_user_supplied_text_is_escaped(visit, serve):
 
 def test_buttons_match_role_permissions(visit, serve):
     """A user limited to one stack sees no action that the server would reject."""
-    served = serve(12)
-    served.mock.token, served.mock.role = "secret", "deploy"
-    page = visit(served.address)
+    server = serve(12)
+    server.mock.token, server.mock.role = "secret", "deploy"
+    page = visit(server.address)
     page.get_by_label("Your token").fill("secret")
     page.keyboard.press("Enter")
-    for place, name, buttons in (
+    for route, name, buttons in (
         ("services/service0000", "shop_web", ["Scale", "Update", "Roll back", "Restart", "Remove"]),
         ("services/service0001", "blog_api", []),
         ("nodes/node0000", "host-1", []),
@@ -160,7 +162,7 @@ def test_buttons_match_role_permissions(visit, serve):
         ("volumes", "Volumes", []),
         ("volumes/shop_web_data", "shop_web_data", []),
     ):
-        navigate(page, place)
+        navigate(page, route)
         expect(page.locator("h1")).to_have_text(name)
         expect(page.locator("header button")).to_have_text(buttons)
     links = page.get_by_role("navigation", name="Pages")
@@ -169,18 +171,18 @@ def test_buttons_match_role_permissions(visit, serve):
 
 
 def test_expired_session_shows_login(visit, serve):
-    served = serve(12)
-    page = visit(served.address)
+    server = serve(12)
+    page = visit(server.address)
     expect(page.get_by_text("3 nodes")).to_be_visible()
-    served.mock.token = "new"
-    served.do(served.mock.cut)
+    server.mock.token = "new"
+    server.run_in_loop(server.mock.close_streams)
     expect(page.get_by_label("Your token")).to_be_visible()
 
 
 def test_keyboard_only_navigation(visit, serve):
     """Skip the navigation, search a list, then open and close a dialog."""
-    served = serve(12)
-    page = visit(f"{served.address}#/services")
+    server = serve(12)
+    page = visit(f"{server.address}#/services")
     expect(page.locator("tbody a").first).to_be_visible()
     page.keyboard.press("Tab")
     expect(page.get_by_text("Skip the navigation")).to_be_focused()
@@ -207,8 +209,8 @@ def test_keyboard_only_navigation(visit, serve):
 
 
 def test_command_palette_navigates_by_name(visit, serve):
-    served = serve(60)
-    page = visit(served.address)
+    server = serve(60)
+    page = visit(server.address)
     expect(page.locator("h1")).to_be_visible()
     page.keyboard.press("Control+k")
     expect(page.get_by_role("combobox")).to_be_focused()
@@ -223,19 +225,19 @@ def test_command_palette_navigates_by_name(visit, serve):
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_pages_fit_phone_width_and_have_enough_contrast(visit, serve, scheme):
     """Nothing overflows horizontally at 360 pixels, and all text has sufficient contrast."""
-    served = serve(60)
-    page = visit(served.address, color_scheme=scheme, **PHONE)
-    found = {}
+    server = serve(60)
+    page = visit(server.address, color_scheme=scheme, **PHONE)
+    violations = {}
     for path in PAGES:
         navigate(page, path[1:])
-        wide = page.evaluate("document.documentElement.scrollWidth - screen.width")
-        found[path] = [*([f"{wide} pixels too wide"] if wide > 0 else []), *page.evaluate(CONTRAST_SCRIPT)]
-    assert {path: faults for path, faults in found.items() if faults} == {}
+        overflow = page.evaluate("document.documentElement.scrollWidth - screen.width")
+        violations[path] = [*([f"{overflow} pixels too wide"] if overflow > 0 else []), *page.evaluate(CONTRAST_SCRIPT)]
+    assert {path: messages for path, messages in violations.items() if messages} == {}
 
 
 def test_color_scheme_choice_survives_reload(visit, serve):
-    served = serve(12)
-    page = visit(served.address, color_scheme="light")
+    server = serve(12)
+    page = visit(server.address, color_scheme="light")
     page.get_by_role("button", name="Colours: system. Change to light").click()
     page.get_by_role("button", name="Colours: light. Change to dark").click()
     page.reload()
@@ -244,8 +246,8 @@ def test_color_scheme_choice_survives_reload(visit, serve):
 
 
 def test_rejected_action_shows_error(visit, serve):
-    served = serve(12)
-    page = visit(f"{served.address}#/nodes/node0000")
+    server = serve(12)
+    page = visit(f"{server.address}#/nodes/node0000")
     page.get_by_role("button", name="Pause").click()
     expect(page.get_by_role("status").get_by_text("The mock has no /nodes/node0000.")).to_be_visible()
 
@@ -256,6 +258,6 @@ def test_removing_data_of_former_primary_requires_confirmation(visit, serve):
     page.get_by_role("button", name="Remove data.before-2").click()
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("What was written there last may be nowhere else.")
-    with page.expect_request("**/shoal/v1/cluster/volumes/data.before-2") as asked:
+    with page.expect_request("**/shoal/v1/cluster/volumes/data.before-2") as request_info:
         dialog.get_by_role("button", name="Remove").click()
-    assert asked.value.method == "DELETE"
+    assert request_info.value.method == "DELETE"

@@ -20,7 +20,7 @@ PORT = "3000"
 ISSUER = f"http://127.0.0.1:{PORT}"
 
 pytestmark = pytest.mark.skipif(
-    not (HERE / "node_modules/oidc-provider").exists(), reason="oidc-provider is not there: make test-dashboard"
+    not (HERE / "node_modules/oidc-provider").exists(), reason="oidc-provider is not installed: run make test-dashboard"
 )
 
 
@@ -47,7 +47,7 @@ def _approve(page: Page, name: str = "") -> None:
 
 
 def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -> None:
-    program = tmp_path / "chromium"
+    launcher = tmp_path / "chromium"
     (tmp_path / "secret").write_text("a secret: 1%\n")
     with running_node() as (shoald, _), _provider(shoald):
         shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
@@ -57,10 +57,10 @@ def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -
             *("--oidc-issuer", ISSUER, "--oidc-secret", str(tmp_path / "secret"), "--oidc-groups", "team=view"),
         )
         shoald.start()
-        program.write_text(f'#!/bin/sh\nexec {" ".join(shoald.inside("chromium"))} "$@"\n')
-        program.chmod(0o755)
-        with closing(browser.browser_type.launch(executable_path=program, args=CHROMIUM_FLAGS)) as there:
-            page = there.new_context(ignore_https_errors=True).new_page()
+        launcher.write_text(f'#!/bin/sh\nexec {" ".join(shoald.inside("chromium"))} "$@"\n')
+        launcher.chmod(0o755)
+        with closing(browser.browser_type.launch(executable_path=launcher, args=CHROMIUM_FLAGS)) as node_browser:
+            page = node_browser.new_context(ignore_https_errors=True).new_page()
             page.goto(f"https://{shoald.address}:2376/dashboard/#/nodes")
             button(page, "Sign in by 127.0.0.1").click()
             _approve(page, "ann")
@@ -74,26 +74,26 @@ def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -
             expect(page.get_by_label("Your token")).to_be_visible()
 
 
-def _check_cli_login(shoald: Daemon, page: Page, folder: Path) -> None:
+def _check_cli_login(shoald: Daemon, page: Page, directory: Path) -> None:
     """Run `shoal login`, completing the browser flow in `page`."""
-    authority = folder / "ca.pem"
-    authority.write_text(shoald.docker("swarm", "ca"))
+    ca_file = directory / "ca.pem"
+    ca_file.write_text(shoald.docker("swarm", "ca"))
     server = f"tcp://{shoald.address}:2376"
     shoal = [*shoald.inside(sys.executable, "-m", "shoal")]
-    environment = {**os.environ, "SHOAL_CONFIG": str(folder / "shoal")}
+    environment = {**os.environ, "SHOAL_CONFIG": str(directory / "shoal")}
     for name in ("DISPLAY", "WAYLAND_DISPLAY"):
         environment.pop(name, None)
-    command = [*shoal, "--tlscacert", str(authority), "--context", "team", "login", server]
+    command = [*shoal, "--tlscacert", str(ca_file), "--context", "team", "login", server]
     with subprocess.Popen(
         command, cwd=REPO, env=environment, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
     ) as process:
         assert process.stderr is not None
-        address = next(line.strip() for line in process.stderr if ISSUER in line)
-        page.goto(address)
+        url = next(line.strip() for line in process.stderr if ISSUER in line)
+        page.goto(url)
         _approve(page)
         expect(page.get_by_text("You are signed in to the cluster.")).to_be_visible()
-        said, _ = process.communicate(timeout=60)
-    assert said == "Signed in as ann. Use the cluster by `shoal --context team`\n"
+        output, _ = process.communicate(timeout=60)
+    assert output == "Signed in as ann. Use the cluster by `shoal --context team`\n"
 
     def run_cli(*arguments: str) -> subprocess.CompletedProcess[str]:
         options = {"cwd": REPO, "env": environment, "capture_output": True, "text": True, "check": False}

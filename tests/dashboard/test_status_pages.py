@@ -13,7 +13,7 @@ from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.services import Services
 
-PLACE = ""  # the fixture `page` starts at the overview
+INITIAL_ROUTE = ""  # the fixture `page` starts at the overview
 REGISTRY = "127.0.0.1:5000"
 ROUTES = ("logs", "terminal", "events", "events?by=user", "deploy", "images", "images/team%2Fapp", "network")
 CONTRAST_SCRIPT = (Path(__file__).parent / "contrast.js").read_text()
@@ -21,13 +21,13 @@ CONTRAST_SCRIPT = (Path(__file__).parent / "contrast.js").read_text()
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with running_node("--registry", REGISTRY) as (made, services):
+    with running_node("--registry", REGISTRY) as (daemon, services):
         for tag in ("1.0", "2.0"):
-            made.docker("tag", "busybox", f"{REGISTRY}/team/app:{tag}")
-            made.docker("push", "--quiet", f"{REGISTRY}/team/app:{tag}")
+            daemon.docker("tag", "busybox", f"{REGISTRY}/team/app:{tag}")
+            daemon.docker("push", "--quiet", f"{REGISTRY}/team/app:{tag}")
         services.create("web", "--publish", "8080:80")  # creates the ingress bridge
         services.until_running("web", 1)
-        yield made
+        yield daemon
 
 
 def test_events_update_live_and_are_searchable(shoald: Daemon, page: Page) -> None:
@@ -69,8 +69,8 @@ def test_registry_tags_can_be_listed_removed_and_pruned(shoald: Daemon, page: Pa
     expect(dialog).to_contain_text("No service of the cluster runs it.")
     dialog.get_by_role("button", name="Remove").click()
     expect(rows).to_have_count(1)
-    found = json.loads(shoald.curl("/shoal/v1/registry/tags?repository=team/app"))
-    assert [tag["tag"] for tag in found] == ["2.0"]
+    tags = json.loads(shoald.curl("/shoal/v1/registry/tags?repository=team/app"))
+    assert [tag["tag"] for tag in tags] == ["2.0"]
     page.get_by_role("main").get_by_role("link", name="Images").click()
     button(page, "Free space").click()
     dialog.get_by_role("checkbox").check()
@@ -97,8 +97,8 @@ def test_doctor_finds_and_repairs_downed_bridge(shoald: Daemon, page: Page) -> N
 def test_pages_fit_phone_width_and_have_enough_contrast(page: Page, scheme: str) -> None:
     page.emulate_media(color_scheme=scheme)
     page.set_viewport_size(PHONE)
-    for place in ROUTES:
-        open_route(page, place)
+    for route in ROUTES:
+        open_route(page, route)
         page.wait_for_timeout(300)
-        assert page.evaluate("() => document.documentElement.scrollWidth <= innerWidth"), place
-        assert page.evaluate(CONTRAST_SCRIPT) == [], place
+        assert page.evaluate("() => document.documentElement.scrollWidth <= innerWidth"), route
+        assert page.evaluate(CONTRAST_SCRIPT) == [], route

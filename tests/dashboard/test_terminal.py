@@ -11,16 +11,16 @@ from tests.harness.daemon import Daemon
 from tests.harness.services import Services
 from tests.harness.wait import until
 
-PLACE = "terminal"  # initial route of the `page` fixture
+INITIAL_ROUTE = "terminal"  # opened by the `page` fixture
 
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with running_node() as (made, services):
+    with running_node() as (daemon, services):
         for name in ("web", "db"):
             services.create(name)
             services.until_running(name, 1)
-        yield made
+        yield daemon
 
 
 def terminal_rows(page: Page) -> Locator:
@@ -120,12 +120,12 @@ def test_closing_terminal_kills_its_processes(page: Page, shoald: Daemon) -> Non
         (container,) = shoald.docker("ps", "-q", "--filter", "name=db.1").split()
         return len(shoald.docker("top", container, "-o", "pid").splitlines()) - 1
 
-    until(lambda: process_count() == 1, "what others opened has ended")
+    until(lambda: process_count() == 1, "the shells of earlier tests have exited")
     open_terminal(page, "db")
     type_command(page, "sleep 1000")
-    until(lambda: process_count() == 3, "a shell and a program run")
+    until(lambda: process_count() == 3, "the shell and its child are running")
     button(page, "Close the terminal of db.1").click()
-    until(lambda: process_count() == 1, "both have ended")
+    until(lambda: process_count() == 1, "both have exited")
 
 
 def test_lost_connection_is_shown(page: Page, shoald: Daemon) -> None:
@@ -133,7 +133,7 @@ def test_lost_connection_is_shown(page: Page, shoald: Daemon) -> None:
     shoald.kill()
     expect(page.locator(".terminal-state")).to_contain_text("The connection is lost")
     shoald.start()
-    expect(page.locator(".lost")).to_have_count(0)
+    expect(page.locator(".connection-banner")).to_have_count(0)
     button(page, "Open").click()
     expect(page.locator(".terminal-tabs").get_by_text("web.1")).to_have_count(2)
     expect(terminal_rows(page)).to_contain_text("/ #")

@@ -10,7 +10,7 @@ from tests.dashboard.live_node import button, running_node, select_by_label
 
 
 def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) -> None:
-    program = tmp_path / "chromium"
+    launcher = tmp_path / "chromium"
     with running_node() as (shoald, services):
         shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
         shoald.stop()
@@ -19,36 +19,36 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
         services.create("web")
         services.until_running("web", 1)
         token = shoald.shoal("user", "create", "ann", "--role", "admin", "--token").stdout.strip()
-        program.write_text(f'#!/bin/sh\nexec {" ".join(shoald.inside("chromium"))} "$@"\n')
-        program.chmod(0o755)
+        launcher.write_text(f'#!/bin/sh\nexec {" ".join(shoald.inside("chromium"))} "$@"\n')
+        launcher.chmod(0o755)
         host = f"https://{shoald.address}:2376"
-        address = f"{host}/dashboard/"
-        there = browser.browser_type.launch(executable_path=program, args=CHROMIUM_FLAGS)
-        with closing(there), checked_pages(there) as visit:
-            page = visit(address, ignore_https_errors=True)
+        url = f"{host}/dashboard/"
+        node_browser = browser.browser_type.launch(executable_path=launcher, args=CHROMIUM_FLAGS)
+        with closing(node_browser), checked_pages(node_browser) as visit:
+            page = visit(url, ignore_https_errors=True)
             # set by an earlier release
             page.context.add_cookies([{"name": "shoal_token", "value": token, "url": host}])
             page.reload()
             field = page.get_by_label("Your token")
             expect(field).to_be_focused()
             assert page.context.cookies() == []
-            for text, answer in (("wrong ä", "this token is no user's"), (token, "1 node, 1 service")):
+            for text, expected in (("wrong ä", "this token is no user's"), (token, "1 node, 1 service")):
                 field.fill(text)
                 page.keyboard.press("Enter")
-                expect(page.get_by_text(answer)).to_be_visible()
+                expect(page.get_by_text(expected)).to_be_visible()
             shoald.stop()
-            lost = page.get_by_role("alert").get_by_text("Connection lost.")
-            expect(lost).to_be_visible()
+            banner = page.get_by_role("alert").get_by_text("Connection lost.")
+            expect(banner).to_be_visible()
             shoald.start()
-            expect(lost).to_be_hidden()
-            page.goto(f"{address}#/terminal")
+            expect(banner).to_be_hidden()
+            page.goto(f"{url}#/terminal")
             page.reload()
             select_by_label(page, "Service", "web")
             button(page, "Open").click()
             expect(page.locator(".xterm-rows")).to_contain_text("/ #")
             assert page.context.cookies() == []
             other = page.context.new_page()
-            other.goto(address)
+            other.goto(url)
             expect(other.get_by_label("Your token")).to_be_visible()
             button(page, "Log out ann").click()
             expect(field).to_be_visible()

@@ -14,33 +14,33 @@ from tests.harness.pebble import Pebble, pebble
 from tests.harness.services import WEB, Services
 from tests.harness.wait import until
 
-PLACE = "web"  # initial route of the `page` fixture
+INITIAL_ROUTE = "web"  # opened by the `page` fixture
 PATH = "/shoal/v1/cluster/web"
 HOST = "shop.example.com"
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[tuple[Daemon, Services]]:
-    with running_node() as found:
-        yield found
+def node() -> Iterator[tuple[Daemon, Services]]:
+    with running_node() as started:
+        yield started
 
 
 @pytest.fixture(scope="module")
-def shoald(made: tuple[Daemon, Services]) -> Daemon:
-    return made[0]
+def shoald(node: tuple[Daemon, Services]) -> Daemon:
+    return node[0]
 
 
 @pytest.fixture(autouse=True)
-def remove_services(made: tuple[Daemon, Services]) -> Iterator[None]:
+def remove_services(node: tuple[Daemon, Services]) -> Iterator[None]:
     """Remove a test's services afterwards, and wait until the proxy has released its port."""
     yield
-    shoald, services = made
+    shoald, services = node
     services.remove_all()
     until(lambda: not run(*shoald.inside("ss", "-Hltn", "sport = :443")), "port 443 is free")
 
 
 @pytest.fixture
-def authority(shoald: Daemon, tmp_path: Path) -> Iterator[Pebble]:
+def acme_server(shoald: Daemon, tmp_path: Path) -> Iterator[Pebble]:
     with pebble(tmp_path, prefix=tuple(shoald.inside())) as running:
         yield running
 
@@ -52,14 +52,14 @@ def send_requests(shoald: Daemon) -> None:
 
 
 def test_route_shows_certificate_and_traffic_and_can_be_renewed(
-    made: tuple[Daemon, Services], authority: Pebble, page: Page
+    node: tuple[Daemon, Services], acme_server: Pebble, page: Page
 ) -> None:
-    shoald, services = made
+    shoald, services = node
     expect(page.get_by_text("No web addresses yet")).to_be_visible()
     button(page, "Certificates and proxies").click()
     dialog = page.get_by_role("dialog")
-    dialog.get_by_label("Authority, by its ACME directory").fill(authority.directory)
-    dialog.get_by_label("Its root certificates").fill(authority.roots)
+    dialog.get_by_label("Authority, by its ACME directory").fill(acme_server.directory)
+    dialog.get_by_label("Its root certificates").fill(acme_server.roots)
     dialog.get_by_label("Networks of proxies").fill("10.1.0.0/99")
     button(dialog, "Change").click()
     expect(dialog.get_by_text("invalid network '10.1.0.0/99'")).to_be_visible()
@@ -96,19 +96,19 @@ def test_route_shows_certificate_and_traffic_and_can_be_renewed(
     expect(page.locator("h1")).to_have_text(HOST)
 
 
-def test_proxy_port_conflict_is_shown_until_resolved(made: tuple[Daemon, Services], page: Page) -> None:
+def test_proxy_port_conflict_is_shown_until_resolved(node: tuple[Daemon, Services], page: Page) -> None:
     """The page shows the conflict and its remedy without a reload."""
-    shoald, services = made
+    shoald, services = node
     script = "import http.server as h; h.HTTPServer(('127.0.0.1', 443), h.BaseHTTPRequestHandler).serve_forever()"
-    other = subprocess.Popen(shoald.inside("python3", "-c", script), stderr=subprocess.DEVNULL)
+    conflicting_server = subprocess.Popen(shoald.inside("python3", "-c", script), stderr=subprocess.DEVNULL)
     try:
-        until(lambda: "127.0.0.1:443" in run(*shoald.inside("ss", "-Hltn")), "it has the port")
+        until(lambda: "127.0.0.1:443" in run(*shoald.inside("ss", "-Hltn")), "the other server listens on port 443")
         services.create_of({"Command": [*WEB]}, Name="plain", Web=[{"Host": HOST, "Port": 80, "TLS": "off"}])
         open_route(page, "web")
         notice = page.locator(".notice")
         expect(notice).to_contain_text("443")
         expect(notice).to_contain_text("let DNS name other nodes")
     finally:
-        other.kill()
-        other.wait()
+        conflicting_server.kill()
+        conflicting_server.wait()
     expect(notice).to_have_count(0)

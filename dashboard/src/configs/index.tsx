@@ -1,5 +1,5 @@
-import { Files } from "../things/files";
+import { StoredFileList } from "../resources/files";
 
 export default function Configs() {
-  return <Files kind="configs" />;
+  return <StoredFileList kind="configs" />;
 }

@@ -1,93 +1,102 @@
-import { send } from "../api";
-import { go, link } from "../router";
-import { can } from "../session";
-import { ask } from "../ui/dialog";
-import { Facts } from "../ui/facts";
-import { Head } from "../ui/head";
-import { useLoaded } from "../ui/load";
-import { Mark } from "../ui/mark";
-import { Ago } from "../ui/time";
-import { act } from "../ui/toast";
-import { words } from "../services/codecs";
-import { type Container, toneOf } from "./requests";
+import { sendJson } from "../api";
+import { navigate, pageUrl } from "../router";
+import { canCall } from "../session";
+import { askConfirmation } from "../ui/dialog";
+import { PropertyList } from "../ui/property-list";
+import { PageHeader } from "../ui/page-header";
+import { useFetch } from "../ui/data-hooks";
+import { Status } from "../ui/status";
+import { RelativeTime } from "../ui/time";
+import { runWithToast } from "../ui/toast";
+import { commandCodec } from "../services/codecs";
+import { type Container, containerTone } from "./requests";
 
-interface Inspected {
+interface ContainerDetails {
   Config: { Entrypoint?: string[] | null; Cmd?: string[] | null; Env?: string[] | null };
   Mounts: { Type: string; Name?: string; Source: string; Destination: string; RW: boolean }[];
   HostConfig: { RestartPolicy?: { Name: string } };
   NetworkSettings: { Networks?: Record<string, { IPAddress?: string }> };
 }
 
-const DONE = { start: "starts", stop: "is stopped", restart: "is restarted" };
+const PAST_TENSE = { start: "starts", stop: "is stopped", restart: "is restarted" };
 
-function Actions({ container: { id, name, state }, look }: { container: Container; look: () => Promise<void> }) {
-  const runs = state === "running";
-  const doing = (what: keyof typeof DONE) => async () => {
-    await act(() => send("POST", `/containers/${id}/${what}`), `${name} ${DONE[what]}.`);
-    await look();
+function Actions({ container: { id, name, state }, reload }: { container: Container; reload: () => Promise<void> }) {
+  const isRunning = state === "running";
+  const actionHandler = (action: keyof typeof PAST_TENSE) => async () => {
+    await runWithToast(() => sendJson("POST", `/containers/${id}/${action}`), `${name} ${PAST_TENSE[action]}.`);
+    await reload();
   };
   const remove = async (): Promise<void> => {
-    const text = `${runs ? "It is stopped, and what" : "What"} it has written outside of its volumes is lost.`;
-    if (!(await ask({ title: `Remove ${name}?`, text, action: "Remove", danger: true }))) return;
-    if (await act(() => send("DELETE", `/containers/${id}?force=1`), `${name} is removed.`)) go(link("containers"));
-    await look();
+    const text = `${isRunning ? "It is stopped, and what" : "What"} it has written outside of its volumes is lost.`;
+    if (!(await askConfirmation({ title: `Remove ${name}?`, text, action: "Remove", danger: true }))) return;
+    if (await runWithToast(() => sendJson("DELETE", `/containers/${id}?force=1`), `${name} is removed.`))
+      navigate(pageUrl("containers"));
+    await reload();
   };
-  const button = (what: keyof typeof DONE, title: string) =>
-    can(`POST /containers/{id}/${what}`) && <button onClick={() => void doing(what)()}>{title}</button>;
+  const button = (action: keyof typeof PAST_TENSE, title: string) =>
+    canCall(`POST /containers/{id}/${action}`) && <button onClick={() => void actionHandler(action)()}>{title}</button>;
   return (
     <>
-      <a class="button" href={link("logs", { container: id })}>
+      <a class="button" href={pageUrl("logs", { container: id })}>
         Logs
       </a>
-      {runs && can("POST /containers/{id}/exec") && (
-        <a class="button" href={link("terminal", { container: id, name })}>
+      {isRunning && canCall("POST /containers/{id}/exec") && (
+        <a class="button" href={pageUrl("terminal", { container: id, name })}>
           Terminal
         </a>
       )}
-      {runs ? button("stop", "Stop") : button("start", "Start")}
-      {runs && button("restart", "Restart")}
-      {can("DELETE /containers/{id}") && <button onClick={() => void remove()}>Remove</button>}
+      {isRunning ? button("stop", "Stop") : button("start", "Start")}
+      {isRunning && button("restart", "Restart")}
+      {canCall("DELETE /containers/{id}") && <button onClick={() => void remove()}>Remove</button>}
     </>
   );
 }
 
-export function Detail({ container, look }: { container: Container; look: () => Promise<void> }) {
-  const [found, trouble] = useLoaded<Inspected>(`/containers/${container.id}/json`);
-  const lines = (all: readonly string[] | null | undefined) => Boolean(all?.length) && <pre>{all!.join("\n")}</pre>;
+export function ContainerDetail({ container, reload }: { container: Container; reload: () => Promise<void> }) {
+  const [details, error] = useFetch<ContainerDetails>(`/containers/${container.id}/json`);
+  const renderLines = (lines: readonly string[] | null | undefined) =>
+    Boolean(lines?.length) && <pre>{lines!.join("\n")}</pre>;
   return (
     <>
-      <Head
+      <PageHeader
         title={container.name}
-        above={[{ title: "Containers", href: link("containers") }]}
-        note={<Mark tone={toneOf(container)}>{container.status || container.state}</Mark>}
+        breadcrumbs={[{ title: "Containers", href: pageUrl("containers") }]}
+        note={<Status tone={containerTone(container)}>{container.status || container.state}</Status>}
       >
-        <Actions container={container} look={look} />
-      </Head>
-      <Facts
-        of={[
+        <Actions container={container} reload={reload} />
+      </PageHeader>
+      <PropertyList
+        items={[
           ["Image", <span class="mono">{container.image}</span>],
           ["Node", container.node],
           ["Compose project", container.project],
           ["Ports", container.ports.join(", ")],
-          ["Created", <Ago at={container.created} />],
-          ["Restarts", found?.HostConfig.RestartPolicy?.Name],
+          ["Created", <RelativeTime at={container.created} />],
+          ["Restarts", details?.HostConfig.RestartPolicy?.Name],
           ["Id", <span class="mono">{container.id.slice(0, 12)}</span>],
         ]}
       />
-      {trouble && <p class="failed">{trouble}</p>}
-      {found && (
-        <Facts
-          of={[
-            ["Command", lines([words.show([...(found.Config.Entrypoint ?? []), ...(found.Config.Cmd ?? [])])])],
-            ["Variables", lines(found.Config.Env)],
+      {error && <p class="error-text">{error}</p>}
+      {details && (
+        <PropertyList
+          items={[
+            [
+              "Command",
+              renderLines([commandCodec.format([...(details.Config.Entrypoint ?? []), ...(details.Config.Cmd ?? [])])]),
+            ],
+            ["Variables", renderLines(details.Config.Env)],
             [
               "Volumes and folders",
-              lines(found.Mounts.map((one) => `${one.Name ?? one.Source}:${one.Destination}${one.RW ? "" : ":ro"}`)),
+              renderLines(
+                details.Mounts.map(
+                  (mount) => `${mount.Name ?? mount.Source}:${mount.Destination}${mount.RW ? "" : ":ro"}`,
+                ),
+              ),
             ],
             [
               "Networks",
-              lines(
-                Object.entries(found.NetworkSettings.Networks ?? {}).map(([name, { IPAddress }]) =>
+              renderLines(
+                Object.entries(details.NetworkSettings.Networks ?? {}).map(([name, { IPAddress }]) =>
                   [name, IPAddress].filter(Boolean).join(" "),
                 ),
               ),

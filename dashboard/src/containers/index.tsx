@@ -1,92 +1,95 @@
 import { useCallback, useEffect, useState } from "preact/hooks";
 import type { PageProps } from "../pages";
-import { link } from "../router";
-import { Empty } from "../ui/empty";
-import { Filter, matches, sought } from "../ui/filter";
-import { Head } from "../ui/head";
-import { useEvents } from "../ui/load";
-import { Mark } from "../ui/mark";
+import { pageUrl } from "../router";
+import { EmptyState } from "../ui/empty-state";
+import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { PageHeader } from "../ui/page-header";
+import { useEvents } from "../ui/data-hooks";
+import { Status } from "../ui/status";
 import { Notice } from "../ui/notice";
-import { RANK, byName } from "../ui/order";
+import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
-import { count } from "../ui/units";
-import { Detail } from "./detail";
-import { type Container, containers, toneOf } from "./requests";
+import { formatCount } from "../ui/units";
+import { ContainerDetail } from "./detail";
+import { type Container, listContainers, containerTone } from "./requests";
 
-export default function Containers({ rest: [id] }: PageProps) {
-  const [all, setAll] = useState<Awaited<ReturnType<typeof containers>> | null>(null);
-  const [trouble, setTrouble] = useState("");
-  const look = useCallback(async () => {
-    await containers().then(setAll, (error: Error) => setTrouble(error.message));
+export default function Containers({ segments: [id] }: PageProps) {
+  const [listing, setListing] = useState<Awaited<ReturnType<typeof listContainers>> | null>(null);
+  const [error, setError] = useState("");
+  const reload = useCallback(async () => {
+    await listContainers().then(setListing, (error: Error) => setError(error.message));
   }, []);
-  useEffect(() => void look(), []);
-  useEvents(["container"], look);
-  if (trouble) return <Failed why={trouble} />;
-  if (!all) return <Head title="Containers" />;
-  const chosen = id && all.found.find((one) => one.id === id || one.name === id);
-  if (chosen) return <Detail key={chosen.id} container={chosen} look={look} />;
+  useEffect(() => void reload(), []);
+  useEvents(["container"], reload);
+  if (error) return <LoadError reason={error} />;
+  if (!listing) return <PageHeader title="Containers" />;
+  const selected = id && listing.containers.find((container) => container.id === id || container.name === id);
+  if (selected) return <ContainerDetail key={selected.id} container={selected} reload={reload} />;
   return (
     <>
-      <Head title="Containers" note={<span class="hint">{count(all.found.length, "container")}</span>}>
-        <Filter label="Search containers" />
-      </Head>
-      {all.missing.map((text) => (
+      <PageHeader
+        title="Containers"
+        note={<span class="hint">{formatCount(listing.containers.length, "container")}</span>}
+      >
+        <SearchField label="Search containers" />
+      </PageHeader>
+      {listing.warnings.map((text) => (
         <Notice key={text} tone="warn">
           {text}
         </Notice>
       ))}
-      {id && <Empty title="There is no such container (any more)" />}
-      {all.found.length ? (
-        <List of={all.found} />
+      {id && <EmptyState title="There is no such container (any more)" />}
+      {listing.containers.length ? (
+        <ContainerTable containers={listing.containers} />
       ) : (
-        <Empty title="No containers outside of services">
+        <EmptyState title="No containers outside of services">
           Those of <code>docker run</code> and <code>docker compose</code> appear here: of this node, and of those that
           run <code>shoald --managers-reach all</code>.
-        </Empty>
+        </EmptyState>
       )}
     </>
   );
 }
 
-function Failed({ why }: { why: string }) {
+function LoadError({ reason }: { reason: string }) {
   return (
     <>
-      <Head title="Containers" />
-      <Empty title="The containers could not be read">{why}</Empty>
+      <PageHeader title="Containers" />
+      <EmptyState title="The containers could not be read">{reason}</EmptyState>
     </>
   );
 }
 
-function List({ of }: { of: readonly Container[] }) {
-  const rows = of
-    .filter(({ name, image, node, status, project }) => matches(sought(), name, image, node, status, project))
-    .sort((a, b) => RANK[toneOf(a)] - RANK[toneOf(b)] || byName(a.name, b.name));
+function ContainerTable({ containers }: { containers: readonly Container[] }) {
+  const rows = containers
+    .filter(({ name, image, node, status, project }) => matchesSearch(searchText(), name, image, node, status, project))
+    .sort((a, b) => TONE_RANK[containerTone(a)] - TONE_RANK[containerTone(b)] || compareNames(a.name, b.name));
   return (
     <Table
       label="Containers"
       rows={rows}
-      id={({ id }) => id}
+      rowKey={({ id }) => id}
       columns={[
         {
           title: "Container",
           width: "26%",
-          by: ({ name }) => name,
-          cell: ({ id, name }) => <a href={link("containers", id)}>{name}</a>,
+          sortKey: ({ name }) => name,
+          cell: ({ id, name }) => <a href={pageUrl("containers", id)}>{name}</a>,
         },
         {
           title: "State",
-          by: (one) => RANK[toneOf(one)],
-          cell: (one) => <Mark tone={toneOf(one)}>{one.status || one.state}</Mark>,
+          sortKey: (container) => TONE_RANK[containerTone(container)],
+          cell: (container) => <Status tone={containerTone(container)}>{container.status || container.state}</Status>,
         },
-        { title: "Node", width: "18%", show: "half", by: ({ node }) => node, cell: ({ node }) => node },
+        { title: "Node", width: "18%", minViewport: "half", sortKey: ({ node }) => node, cell: ({ node }) => node },
         {
           title: "Image",
           width: "24%",
-          show: "wide",
-          by: ({ image }) => image,
+          minViewport: "wide",
+          sortKey: ({ image }) => image,
           cell: ({ image }) => <span title={image}>{image}</span>,
         },
-        { title: "Ports", width: "12%", show: "wide", cell: ({ ports }) => ports.join(", ") },
+        { title: "Ports", width: "12%", minViewport: "wide", cell: ({ ports }) => ports.join(", ") },
       ]}
     />
   );

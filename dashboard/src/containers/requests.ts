@@ -1,10 +1,10 @@
 /** Requests for standalone containers, on this node and on nodes that allow access from manager nodes. */
-import { ApiError, get } from "../api";
+import { ApiError, getJson } from "../api";
 import { session } from "../session";
-import { isOwn, nameOf } from "../things/users";
-import type { Tone } from "../ui/mark";
+import { isStandalone, containerName } from "../resources/consumers";
+import type { Tone } from "../ui/status";
 
-interface Told {
+interface ContainerSummary {
   Id: string;
   Names: string[];
   Image: string;
@@ -28,7 +28,7 @@ export interface Container {
   node: string;
 }
 
-export const TONES: Record<string, Tone> = {
+export const STATE_TONES: Record<string, Tone> = {
   running: "good",
   restarting: "busy",
   paused: "off",
@@ -36,39 +36,41 @@ export const TONES: Record<string, Tone> = {
   dead: "bad",
 };
 
-export function toneOf({ state, status }: Container): Tone {
+export function containerTone({ state, status }: Container): Tone {
   if (status.includes("(unhealthy)")) return "warn";
-  return TONES[state] ?? (/Exited \((0|137|143)\)/.test(status) ? "off" : "bad");
+  return STATE_TONES[state] ?? (/Exited \((0|137|143)\)/.test(status) ? "off" : "bad");
 }
 
-function read(one: Told): Container {
-  const ports = (one.Ports ?? []).map(({ PrivatePort, PublicPort, Type }) =>
+function toContainer(summary: ContainerSummary): Container {
+  const ports = (summary.Ports ?? []).map(({ PrivatePort, PublicPort, Type }) =>
     PublicPort ? `${PublicPort}:${PrivatePort}/${Type}` : `${PrivatePort}/${Type}`,
   );
   return {
-    id: one.Id,
-    name: nameOf(one),
-    image: one.Image,
-    state: one.State,
-    status: one.Status,
-    created: one.Created,
-    project: one.Labels?.["com.docker.compose.project"] ?? "",
+    id: summary.Id,
+    name: containerName(summary),
+    image: summary.Image,
+    state: summary.State,
+    status: summary.Status,
+    created: summary.Created,
+    project: summary.Labels?.["com.docker.compose.project"] ?? "",
     ports: [...new Set(ports)],
-    node: one.Node || (session.peek()?.server ?? ""),
+    node: summary.Node || (session.peek()?.server ?? ""),
   };
 }
 
-/** Lists containers. `missing` holds one message for each node that could not be queried. */
-export async function containers(): Promise<{ found: Container[]; missing: string[] }> {
-  const own = await get<Told[]>("/containers/json?all=1");
-  const others = await get<{ Containers: Told[]; Warnings: string[] }>("/shoal/v1/containers?all=1").catch(
-    (error: unknown) => {
-      if (error instanceof ApiError && error.status) return { Containers: [], Warnings: [] }; // not a manager node
-      throw error;
-    },
-  );
-  const all = new Map([...others.Containers, ...own].map((one) => [one.Id, one]));
-  const nodes = new Map(others.Containers.map(({ Id, Node }) => [Id, Node]));
-  const found = [...all.values()].filter(isOwn).map((one) => read({ ...one, Node: nodes.get(one.Id) ?? "" }));
-  return { found, missing: others.Warnings };
+/** Lists containers. `warnings` holds one message for each node that could not be queried. */
+export async function listContainers(): Promise<{ containers: Container[]; warnings: string[] }> {
+  const local = await getJson<ContainerSummary[]>("/containers/json?all=1");
+  const remote = await getJson<{ Containers: ContainerSummary[]; Warnings: string[] }>(
+    "/shoal/v1/containers?all=1",
+  ).catch((error: unknown) => {
+    if (error instanceof ApiError && error.status) return { Containers: [], Warnings: [] }; // not a manager node
+    throw error;
+  });
+  const byId = new Map([...remote.Containers, ...local].map((summary) => [summary.Id, summary]));
+  const nodes = new Map(remote.Containers.map(({ Id, Node }) => [Id, Node]));
+  const containers = [...byId.values()]
+    .filter(isStandalone)
+    .map((summary) => toContainer({ ...summary, Node: nodes.get(summary.Id) ?? "" }));
+  return { containers, warnings: remote.Warnings };
 }

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { type Plan, faults, fields, steps, summary, value } from "./steps";
-import { compose } from "./yaml";
+import { type Plan, parseComposeErrors, changedFields, changedSteps, summarizePlan, formatFieldValue } from "./steps";
+import { toComposeYaml } from "./yaml";
 
 const plan: Plan = {
   Name: "shop",
@@ -20,32 +20,36 @@ const plan: Plan = {
   ],
 };
 
-test("a plan is told by what changes, services last", () => {
-  expect(steps(plan).map((step) => step.Name)).toEqual(["shop_default", "shop_web"]);
-  expect(summary(plan)).toBe("1 to create, 1 to change; 2 running tasks restart.");
-  expect(summary({ ...plan, Steps: [] })).toBe("Nothing changes: shop is as the file says.");
+test("a plan lists only changed objects, with services last", () => {
+  expect(changedSteps(plan).map((step) => step.Name)).toEqual(["shop_default", "shop_web"]);
+  expect(summarizePlan(plan)).toBe("1 to create, 1 to change; 2 running tasks restart.");
+  expect(summarizePlan({ ...plan, Steps: [] })).toBe("Nothing changes: shop is as the file says.");
 });
 
-test("what has ended runs again", () => {
-  const again = { Kind: "service", Name: "init", Action: "keep", Restarts: 1 };
-  expect(steps({ ...plan, Steps: [again] })).toEqual([{ ...again, Action: "again" }]);
-  expect(summary({ ...plan, Steps: [again] })).toBe("1 to run again; no running task restarts.");
+test("an unchanged service that has exited is rerun", () => {
+  const rerun = { Kind: "service", Name: "init", Action: "keep", Restarts: 1 };
+  expect(changedSteps({ ...plan, Steps: [rerun] })).toEqual([{ ...rerun, Action: "again" }]);
+  expect(summarizePlan({ ...plan, Steps: [rerun] })).toBe("1 to run again; no running task restarts.");
 });
 
-test("a service is told in the managers' words", () => {
+test("a service step prefers the human-readable fields", () => {
   const step = { Kind: "service", Name: "x", Action: "create", Fields: [{ Name: "ports.80.Type" }] };
-  expect(fields(step)).toHaveLength(1);
-  expect(fields({ ...step, Shown: [{ Name: "ports", New: "8080:80" }] })).toEqual([{ Name: "ports", New: "8080:80" }]);
+  expect(changedFields(step)).toHaveLength(1);
+  expect(changedFields({ ...step, Shown: [{ Name: "ports", New: "8080:80" }] })).toEqual([
+    { Name: "ports", New: "8080:80" },
+  ]);
 });
 
-test("values are text, with short digests", () => {
-  expect(value(`web:1@sha256:${"ab".repeat(32)}`)).toBe("web:1@abababababab");
-  expect(value("a\u001b[1m")).toBe("a\\x1b[1m");
-  expect(value(undefined)).toBe("none");
+test("field values are escaped and digests are shortened", () => {
+  expect(formatFieldValue(`web:1@sha256:${"ab".repeat(32)}`)).toBe("web:1@abababababab");
+  expect(formatFieldValue("a\u001b[1m")).toBe("a\\x1b[1m");
+  expect(formatFieldValue(undefined)).toBe("none");
 });
 
-test("faults know their lines", () => {
-  expect(faults("compose.yaml, line 7: a.b: no\ncompose.yaml: c\ncompose.yaml, line 3, is no YAML\nother")).toEqual([
+test("compose errors carry their line numbers", () => {
+  expect(
+    parseComposeErrors("compose.yaml, line 7: a.b: no\ncompose.yaml: c\ncompose.yaml, line 3, is no YAML\nother"),
+  ).toEqual([
     { line: 7, text: "a.b: no" },
     { line: 0, text: "c" },
     { line: 3, text: "is no YAML" },
@@ -53,7 +57,7 @@ test("faults know their lines", () => {
   ]);
 });
 
-test("a project is written as a compose file", () => {
+test("a project serializes to a compose file", () => {
   const project = {
     networks: {},
     configs: { site: { content: "a: b\n" } },
@@ -68,7 +72,7 @@ test("a project is written as a compose file", () => {
       },
     },
   };
-  expect(compose(project)).toBe(`services:
+  expect(toComposeYaml(project)).toBe(`services:
   web:
     image: nginx:1.27
     command:
@@ -92,15 +96,19 @@ configs:
 `);
 });
 
-test("what reading a file adds is not in the file", () => {
-  const mark = { "shoal.as-project": "true" };
+test("defaults added by the parser are omitted from the compose file", () => {
+  const projectLabel = { "shoal.as-project": "true" };
   const never = { condition: "none" };
-  const written = (service: object): string => compose({ services: { a: service } });
-  expect(written({ image: "a", deploy: { labels: mark, restart_policy: never } })).toBe(written({ image: "a" }));
-  const own = { deploy: { labels: { ...mark, team: "a" }, restart_policy: { condition: "any" } } };
-  expect(written(own)).toBe(written({ deploy: { labels: { team: "a" }, restart_policy: { condition: "any" } } }));
+  const serialize = (service: object): string => toComposeYaml({ services: { a: service } });
+  expect(serialize({ image: "a", deploy: { labels: projectLabel, restart_policy: never } })).toBe(
+    serialize({ image: "a" }),
+  );
+  const customized = { deploy: { labels: { ...projectLabel, team: "a" }, restart_policy: { condition: "any" } } };
+  expect(serialize(customized)).toBe(
+    serialize({ deploy: { labels: { team: "a" }, restart_policy: { condition: "any" } } }),
+  );
   const always = { restart: "always", deploy: { restart_policy: never } };
-  expect(written({ ...always, deploy: { ...always.deploy, labels: mark } })).toBe(written(always));
+  expect(serialize({ ...always, deploy: { ...always.deploy, labels: projectLabel } })).toBe(serialize(always));
   const stack = { deploy: { restart_policy: never } }; // `docker stack deploy` semantics
-  expect(written(stack)).toContain("condition: none");
+  expect(serialize(stack)).toContain("condition: none");
 });

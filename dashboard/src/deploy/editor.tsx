@@ -2,56 +2,56 @@ import { useEffect, useRef } from "preact/hooks";
 
 interface Props {
   text: string;
-  onText: (text: string) => void;
+  onChange: (text: string) => void;
   /** The line to jump to. Each new object triggers a jump, even to the same line. */
-  goal: { line: number } | null;
+  jumpTarget: { line: number } | null;
   /** Numbers of the lines that have errors. */
-  faulty: ReadonlySet<number>;
+  errorLines: ReadonlySet<number>;
 }
 
 /** Renders a compose file editor with line numbers. */
-export function Editor({ text, onText, goal, faulty }: Props) {
-  const area = useRef<HTMLTextAreaElement>(null);
-  const numbers = useRef<HTMLDivElement>(null);
+export function ComposeEditor({ text, onChange, jumpTarget, errorLines }: Props) {
+  const textarea = useRef<HTMLTextAreaElement>(null);
+  const gutter = useRef<HTMLDivElement>(null);
   useEffect(() => {
-    const element = area.current!;
-    if (!goal?.line) return;
+    const element = textarea.current!;
+    if (!jumpTarget?.line) return;
     const lines = element.value.split("\n");
-    const start = lines.slice(0, goal.line - 1).join("\n").length + Number(goal.line > 1);
+    const start = lines.slice(0, jumpTarget.line - 1).join("\n").length + Number(jumpTarget.line > 1);
     element.focus();
-    element.setSelectionRange(start, start + (lines[goal.line - 1]?.length ?? 0));
-    element.scrollTop = (goal.line - 4) * parseFloat(getComputedStyle(element).lineHeight);
-  }, [goal]);
+    element.setSelectionRange(start, start + (lines[jumpTarget.line - 1]?.length ?? 0));
+    element.scrollTop = (jumpTarget.line - 4) * parseFloat(getComputedStyle(element).lineHeight);
+  }, [jumpTarget]);
 
   /** Inserts a newline that keeps the current indentation, plus one level after a colon. */
-  const indent = (event: KeyboardEvent): void => {
-    const { value, selectionStart } = area.current!;
+  const autoIndent = (event: KeyboardEvent): void => {
+    const { value, selectionStart } = textarea.current!;
     const line = value.slice(value.lastIndexOf("\n", selectionStart - 1) + 1, selectionStart);
-    const blanks = /^ */.exec(line)![0] + (/:\s*$/.test(line) ? "  " : "");
-    if (event.key !== "Enter" || event.ctrlKey || event.isComposing || !blanks) return;
+    const indentation = /^ */.exec(line)![0] + (/:\s*$/.test(line) ? "  " : "");
+    if (event.key !== "Enter" || event.ctrlKey || event.isComposing || !indentation) return;
     event.preventDefault();
-    document.execCommand("insertText", false, `\n${blanks}`); // preserves the browser's undo history
+    document.execCommand("insertText", false, `\n${indentation}`); // preserves the browser's undo history
   };
   return (
     <div class="deploy-editor">
-      <div ref={numbers} class="deploy-numbers" aria-hidden="true">
+      <div ref={gutter} class="deploy-numbers" aria-hidden="true">
         {text.split("\n").map((_, index) => (
-          <span key={index} class={faulty.has(index + 1) ? "bad" : ""}>
+          <span key={index} class={errorLines.has(index + 1) ? "bad" : ""}>
             {index + 1}
           </span>
         ))}
       </div>
       <textarea
-        ref={area}
+        ref={textarea}
         aria-label="Compose file"
         placeholder={"services:\n  web:\n    image: nginx"}
         wrap="off"
         spellcheck={false}
         autocapitalize="off"
         value={text}
-        onInput={(event) => onText(event.currentTarget.value)}
-        onKeyDown={indent}
-        onScroll={(event) => (numbers.current!.scrollTop = event.currentTarget.scrollTop)}
+        onInput={(event) => onChange(event.currentTarget.value)}
+        onKeyDown={autoIndent}
+        onScroll={(event) => (gutter.current!.scrollTop = event.currentTarget.scrollTop)}
       />
     </div>
   );

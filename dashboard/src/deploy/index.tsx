@@ -1,90 +1,95 @@
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
-import { ApiError, send } from "../api";
+import { ApiError, sendJson } from "../api";
 import { stacks } from "../live";
 import type { PageProps } from "../pages";
-import { link } from "../router";
+import { pageUrl } from "../router";
 import { session } from "../session";
-import { Head } from "../ui/head";
-import { Mark } from "../ui/mark";
+import { PageHeader } from "../ui/page-header";
+import { Status } from "../ui/status";
 import { toast } from "../ui/toast";
-import { Editor } from "./editor";
-import { Past } from "./past";
+import { ComposeEditor } from "./editor";
+import { RevisionPicker } from "./revision-picker";
 import { PlanView } from "./plan";
-import { Progress } from "./progress";
-import { type Fault, type Plan, faults } from "./steps";
+import { RolloutProgress } from "./progress";
+import { type ComposeError, type Plan, parseComposeErrors } from "./steps";
 
 /** The draft is module state so that it survives navigation to other pages. */
 const draft = signal({ name: "", text: "" });
 
-/** A pending plan. `carryOut` applies it and returns the changes that were made. */
-interface Planned {
+/** A pending plan. `apply` applies it and returns the changes that were made. */
+interface PendingPlan {
   plan: Plan;
-  carryOut: () => Promise<Plan>;
+  apply: () => Promise<Plan>;
 }
 
-const path = (name: string, action = ""): string => `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}${action}`;
+const stackPath = (name: string, action = ""): string =>
+  `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}${action}`;
 
-async function planOfText(name: string, text: string): Promise<Planned> {
-  const { deployment } = await send<{ deployment: object }>("POST", "/dashboard/project", { name, text });
-  const ask = (query: string): Promise<Plan> => send<Plan>("POST", path(name, query), deployment);
-  return { plan: await ask("?dry-run=1"), carryOut: () => ask("") };
+async function planDeployment(name: string, text: string): Promise<PendingPlan> {
+  const { deployment } = await sendJson<{ deployment: object }>("POST", "/dashboard/project", { name, text });
+  const post = (query: string): Promise<Plan> => sendJson<Plan>("POST", stackPath(name, query), deployment);
+  return { plan: await post("?dry-run=1"), apply: () => post("") };
 }
 
-async function planOfRollback(name: string, to: number): Promise<Planned> {
-  const by = session.value?.user?.name ?? "";
-  const ask = (more: object): Promise<Plan> =>
-    send<Plan>("POST", path(name, `/rollback?${new URLSearchParams({ to: String(to), by, ...more })}`));
-  return { plan: await ask({ "dry-run": "1" }), carryOut: () => ask({}) };
+async function planRollback(name: string, revision: number): Promise<PendingPlan> {
+  const author = session.value?.user?.name ?? "";
+  const post = (params: object): Promise<Plan> =>
+    sendJson<Plan>(
+      "POST",
+      stackPath(name, `/rollback?${new URLSearchParams({ to: String(revision), by: author, ...params })}`),
+    );
+  return { plan: await post({ "dry-run": "1" }), apply: () => post({}) };
 }
 
 /** Edits a compose file, previews its changes and deploys it. `?stack=NAME` starts from an existing stack. */
 export default function Deploy({ query }: PageProps) {
-  const asked = query.get("stack");
-  if (asked && draft.peek().name !== asked) draft.value = { name: asked, text: "" };
+  const requestedStack = query.get("stack");
+  if (requestedStack && draft.peek().name !== requestedStack) draft.value = { name: requestedStack, text: "" };
   const { name, text } = draft.value;
-  const [wrong, setWrong] = useState<Fault[]>([]);
-  const [goal, setGoal] = useState<{ line: number } | null>(null);
-  const [planned, setPlanned] = useState<Planned | null>(null);
+  const [errors, setErrors] = useState<ComposeError[]>([]);
+  const [jumpTarget, setJumpTarget] = useState<{ line: number } | null>(null);
+  const [pendingPlan, setPendingPlan] = useState<PendingPlan | null>(null);
   const [busy, setBusy] = useState(false);
-  const [done, setDone] = useState("");
+  const [deployedStack, setDeployedStack] = useState("");
 
-  const change = (next: Partial<typeof draft.value>): void => {
+  const updateDraft = (next: Partial<typeof draft.value>): void => {
     draft.value = { ...draft.value, ...next };
-    setPlanned(null);
-    setWrong([]);
-    setDone("");
+    setPendingPlan(null);
+    setErrors([]);
+    setDeployedStack("");
   };
-  const doing = async (work: () => Promise<void>): Promise<void> => {
+  const runAction = async (action: () => Promise<void>): Promise<void> => {
     setBusy(true);
-    setWrong([]);
-    setDone("");
-    await work().catch((error: unknown) => {
-      setPlanned(null);
-      if (error instanceof ApiError && error.status === 400) setWrong(faults(error.message));
+    setErrors([]);
+    setDeployedStack("");
+    await action().catch((error: unknown) => {
+      setPendingPlan(null);
+      if (error instanceof ApiError && error.status === 400) setErrors(parseComposeErrors(error.message));
       else toast(error instanceof Error ? error.message : String(error), true);
     });
     setBusy(false);
   };
-  const plan = (ask: () => Promise<Planned>): Promise<void> => doing(async () => setPlanned(await ask()));
+  const previewPlan = (requestPlan: () => Promise<PendingPlan>): Promise<void> =>
+    runAction(async () => setPendingPlan(await requestPlan()));
   const deploy = (): Promise<void> =>
-    doing(async () => {
-      const { Name, Revision } = await planned!.carryOut();
-      setPlanned(null);
-      setDone(Name);
+    runAction(async () => {
+      const { Name, Revision } = await pendingPlan!.apply();
+      setPendingPlan(null);
+      setDeployedStack(Name);
       toast(`${Name} is deployed: revision ${Revision}.`);
     });
-  const open = async (file: File | undefined): Promise<void> => {
-    if (file) change({ text: await file.text() });
+  const openFile = async (file: File | undefined): Promise<void> => {
+    if (file) updateDraft({ text: await file.text() });
   };
   return (
     <>
-      <Head title="Deploy" />
+      <PageHeader title="Deploy" />
       <form
         class="deploy"
         onSubmit={(event) => {
           event.preventDefault();
-          void plan(() => planOfText(name, text));
+          void previewPlan(() => planDeployment(name, text));
         }}
       >
         <div class="deploy-top">
@@ -97,21 +102,21 @@ export default function Deploy({ query }: PageProps) {
               pattern="[A-Za-z0-9][A-Za-z0-9_\-]*"
               title="Letters, digits, - and _ after a letter or digit"
               value={name}
-              onInput={(event) => change({ name: event.currentTarget.value })}
+              onInput={(event) => updateDraft({ name: event.currentTarget.value })}
             />
           </label>
           <datalist id="deploy-stacks">
-            {[...stacks.value.keys()].map((one) => (
-              <option key={one} value={one} />
+            {[...stacks.value.keys()].map((item) => (
+              <option key={item} value={item} />
             ))}
           </datalist>
           {(stacks.value.get(name)?.revision ?? 0) > 0 && (
-            <Past
+            <RevisionPicker
               key={name}
               name={name}
               revision={stacks.value.get(name)?.revision ?? 0}
-              onText={(text) => change({ text })}
-              onRollback={(to) => void plan(() => planOfRollback(name, to))}
+              onEdit={(text) => updateDraft({ text })}
+              onRollback={(revision) => void previewPlan(() => planRollback(name, revision))}
             />
           )}
           <label class="button deploy-file">
@@ -120,25 +125,25 @@ export default function Deploy({ query }: PageProps) {
               type="file"
               accept=".yaml,.yml"
               onChange={(event) => {
-                void open(event.currentTarget.files?.[0]);
+                void openFile(event.currentTarget.files?.[0]);
                 event.currentTarget.value = "";
               }}
             />
           </label>
         </div>
-        <Editor
+        <ComposeEditor
           text={text}
-          onText={(text) => change({ text })}
-          goal={goal}
-          faulty={new Set(wrong.map((one) => one.line))}
+          onChange={(text) => updateDraft({ text })}
+          jumpTarget={jumpTarget}
+          errorLines={new Set(errors.map((item) => item.line))}
         />
-        {wrong.length > 0 && (
-          <ul class="deploy-wrong" role="alert">
-            {wrong.map(({ line, text }) => (
+        {errors.length > 0 && (
+          <ul class="deploy-errors" role="alert">
+            {errors.map(({ line, text }) => (
               <li key={text}>
-                <Mark tone="bad" />
+                <Status tone="bad" />
                 {line > 0 && (
-                  <button type="button" onClick={() => setGoal({ line })}>
+                  <button type="button" onClick={() => setJumpTarget({ line })}>
                     Line {line}
                   </button>
                 )}
@@ -148,27 +153,27 @@ export default function Deploy({ query }: PageProps) {
           </ul>
         )}
         <div class="actions">
-          <button class={planned ? "" : "primary"} disabled={busy || !text.trim()}>
+          <button class={pendingPlan ? "" : "primary"} disabled={busy || !text.trim()}>
             {busy ? "Asking…" : "Show the plan"}
           </button>
         </div>
       </form>
-      {planned && (
+      {pendingPlan && (
         <section class="deploy-plan" aria-label="Plan">
-          <PlanView plan={planned.plan} />
-          {planned.plan.Changed && (
+          <PlanView plan={pendingPlan.plan} />
+          {pendingPlan.plan.Changed && (
             <div class="actions">
               <button class="primary" disabled={busy} onClick={() => void deploy()}>
-                Deploy {planned.plan.Name}
+                Deploy {pendingPlan.plan.Name}
               </button>
             </div>
           )}
         </section>
       )}
-      {done && (
+      {deployedStack && (
         <section class="deploy-plan" aria-label="Progress">
-          <Progress stack={done} />
-          <a href={link("stacks", done)}>Go to the stack</a>
+          <RolloutProgress stack={deployedStack} />
+          <a href={pageUrl("stacks", deployedStack)}>Go to the stack</a>
         </section>
       )}
     </>

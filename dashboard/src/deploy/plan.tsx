@@ -1,9 +1,9 @@
-import { Mark, type Tone } from "../ui/mark";
-import { count } from "../ui/units";
+import { Status, type Tone } from "../ui/status";
+import { formatCount } from "../ui/units";
 import "./deploy.css";
-import { type Plan, type Step, fields, steps, summary, value } from "./steps";
+import { type Plan, type PlanStep, changedFields, changedSteps, summarizePlan, formatFieldValue } from "./steps";
 
-const ACTIONS: Record<string, [sign: string, word: string]> = {
+const ACTIONS: Record<string, [sign: string, label: string]> = {
   create: ["+", "New"],
   update: ["~", "Changed"],
   remove: ["−", "Removed"],
@@ -14,12 +14,12 @@ const ACTIONS: Record<string, [sign: string, word: string]> = {
 export function PlanView({ plan }: { plan: Plan }) {
   return (
     <div class="plan">
-      <p class="plan-summary">{summary(plan)}</p>
+      <p class="plan-summary">{summarizePlan(plan)}</p>
       {plan.Notes.map((note) => (
         <Note key={note} tone="warn" text={note} />
       ))}
       <ul>
-        {steps(plan).map((step) => (
+        {changedSteps(plan).map((step) => (
           <StepView key={`${step.Kind} ${step.Name}`} step={step} />
         ))}
       </ul>
@@ -27,27 +27,27 @@ export function PlanView({ plan }: { plan: Plan }) {
   );
 }
 
-export function StepView({ step }: { step: Step }) {
-  const [sign, word] = ACTIONS[step.Action]!;
-  const known = fields(step);
-  const why = step.Why?.length ? `: ${step.Why.join(", ")}` : "";
-  const first = step.First ? `, ${step.First} of them first` : "";
-  const restart = ((step.Restarts ?? 0) > 1 ? "restart" : "restarts") + first;
+export function StepView({ step }: { step: PlanStep }) {
+  const [sign, label] = ACTIONS[step.Action]!;
+  const changes = changedFields(step);
+  const reason = step.Why?.length ? `: ${step.Why.join(", ")}` : "";
+  const canaryNote = step.First ? `, ${step.First} of them first` : "";
+  const restartNote = ((step.Restarts ?? 0) > 1 ? "restart" : "restarts") + canaryNote;
   return (
     <li class={step.Action}>
       <p>
-        <span class="plan-sign" title={word}>
+        <span class="plan-sign" title={label}>
           {sign}
         </span>
         {step.Kind} <strong>{step.Name}</strong>
       </p>
-      {known.length > 0 && (
+      {changes.length > 0 && (
         <dl>
-          {known.map(({ Name, Old, New }, index) => (
+          {changes.map(({ Name, Old, New }, index) => (
             <div key={index}>
               <dt>{Name}</dt>
               <dd>
-                {step.Action !== "create" && <del>{value(Old)}</del>} <ins>{value(New)}</ins>
+                {step.Action !== "create" && <del>{formatFieldValue(Old)}</del>} <ins>{formatFieldValue(New)}</ins>
               </dd>
             </div>
           ))}
@@ -56,7 +56,7 @@ export function StepView({ step }: { step: Step }) {
       {step.Restarts ? (
         <Note
           tone="busy"
-          text={`${count(step.Restarts, "task")} ${step.Action === "again" ? "ended, and will run again" : restart}${why}`}
+          text={`${formatCount(step.Restarts, "task")} ${step.Action === "again" ? "ended, and will run again" : restartNote}${reason}`}
         />
       ) : null}
       {step.Trouble && <Note tone="bad" text={step.Trouble} />}
@@ -67,7 +67,7 @@ export function StepView({ step }: { step: Step }) {
 function Note({ tone, text }: { tone: Tone; text: string }) {
   return (
     <p class="plan-note">
-      <Mark tone={tone}>{text}</Mark>
+      <Status tone={tone}>{text}</Status>
     </p>
   );
 }

@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
-import { ofEvent, ofRecord, says, short } from "./happening";
+import { rowFromEvent, rowFromAuditRecord, rowMatches, summarizeAttributes } from "./rows";
 
-test("changes are told as changes", () => {
+test("old and new attributes merge into one change", () => {
   const attributes = { name: "web", "replicas.old": "2", "replicas.new": "3", "updatestate.new": "updating" };
-  expect(short(attributes)).toBe("replicas 2 → 3, updatestate updating");
+  expect(summarizeAttributes(attributes)).toBe("replicas 2 → 3, updatestate updating");
 });
 
-test("a task's container goes by the names of its service and slot", () => {
+test("a task container is named by its service and slot", () => {
   const id = "ab".repeat(32);
   const event = {
     Type: "container",
@@ -15,17 +15,17 @@ test("a task's container goes by the names of its service and slot", () => {
     time: 5,
     timeNano: 5_250_000_000,
   };
-  expect(ofEvent(event)).toMatchObject({
+  expect(rowFromEvent(event)).toMatchObject({
     at: 5.25,
     action: "exec create",
     name: "web.1",
-    more: "sh -c true, execID abababababab",
+    summary: "sh -c true, execID abababababab",
   });
 });
 
-test("a record says who changed what, and can be found by each word", () => {
+test("an audit record shows the user and the change, and is searchable", () => {
   const object = { Kind: "service", ID: "s1", Name: "web", Action: "update", Fields: ["Mode.Replicated.Replicas"] };
-  const record = ofRecord({
+  const record = rowFromAuditRecord({
     Revision: 7,
     Time: "2026-01-02T03:04:05.000000Z",
     User: "ann",
@@ -36,8 +36,8 @@ test("a record says who changed what, and can be found by each word", () => {
     Objects: [object, { ...object, Name: "db", Fields: [] }],
     More: 2,
   });
-  expect(record).toMatchObject({ who: "ann@host-1", name: "web" });
-  expect(record.more).toBe("Mode.Replicated.Replicas, update service db, and 2 more");
-  expect(says(record, "ANN service")).toBe(true);
-  expect(says(record, "ann node")).toBe(false);
+  expect(record).toMatchObject({ actor: "ann@host-1", name: "web" });
+  expect(record.summary).toBe("Mode.Replicated.Replicas, update service db, and 2 more");
+  expect(rowMatches(record, "ANN service")).toBe(true);
+  expect(rowMatches(record, "ann node")).toBe(false);
 });

@@ -1,19 +1,19 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 import type { PageProps } from "../pages";
-import { link, replace } from "../router";
-import { can } from "../session";
+import { pageUrl, replaceUrl } from "../router";
+import { canCall } from "../session";
 import { Dialog } from "../ui/dialog";
-import { Empty } from "../ui/empty";
-import { Head } from "../ui/head";
-import { Mark } from "../ui/mark";
+import { EmptyState } from "../ui/empty-state";
+import { PageHeader } from "../ui/page-header";
+import { Status } from "../ui/status";
 import { type Column, Table } from "../ui/table";
-import { count } from "../ui/units";
+import { formatCount } from "../ui/units";
 import "./events.css";
-import { type Happening, says } from "./happening";
-import { Stream } from "./stream";
+import { type EventRow, rowMatches } from "./rows";
+import { EventStream } from "./stream";
 
-const time = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
-const full = new Intl.DateTimeFormat(undefined, { dateStyle: "short", timeStyle: "medium" });
+const timeFormat = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
+const dateTimeFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "short", timeStyle: "medium" });
 const PAGES: Record<string, string> = { service: "services", node: "nodes", stack: "stacks", task: "tasks" };
 
 /** Shows events of the cluster and this node, or the audit log with `?by=user`. */
@@ -21,41 +21,44 @@ export default function Events({ query }: PageProps) {
   const audit = query.get("by") === "user";
   return (
     <>
-      <Head title="Events">
-        {can("GET /shoal/v1/cluster/audit") && (
-          <div class="events-which" role="group" aria-label="What to show">
-            <button aria-pressed={!audit} onClick={() => replace(link("events"))}>
+      <PageHeader title="Events">
+        {canCall("GET /shoal/v1/cluster/audit") && (
+          <div class="events-source" role="group" aria-label="What to show">
+            <button aria-pressed={!audit} onClick={() => replaceUrl(pageUrl("events"))}>
               What happens
             </button>
-            <button aria-pressed={audit} onClick={() => replace(link("events", { by: "user" }))}>
+            <button aria-pressed={audit} onClick={() => replaceUrl(pageUrl("events", { by: "user" }))}>
               Who changed what
             </button>
           </div>
         )}
-      </Head>
-      <List key={String(audit)} audit={audit} />
+      </PageHeader>
+      <EventList key={String(audit)} audit={audit} />
     </>
   );
 }
 
-function List({ audit }: { audit: boolean }) {
-  const stream = useMemo(() => new Stream(audit), []);
+function EventList({ audit }: { audit: boolean }) {
+  const stream = useMemo(() => new EventStream(audit), []);
   useEffect(() => () => stream.close(), []);
   const [text, setText] = useState("");
   const [kind, setKind] = useState("");
-  const [opened, setOpened] = useState<Happening | null>(null);
-  const [held, setHeld] = useState<readonly Happening[] | null>(null); // freezes the list while scrolled down
+  const [opened, setOpened] = useState<EventRow | null>(null);
+  const [frozen, setFrozen] = useState<readonly EventRow[] | null>(null); // freezes the list while scrolled down
 
   useEffect(() => {
-    const look = (): void => setHeld((old) => (scrollY < 8 ? null : (old ?? stream.happened.peek())));
-    addEventListener("scroll", look, { passive: true });
-    return () => removeEventListener("scroll", look);
+    const onScroll = (): void => setFrozen((old) => (scrollY < 8 ? null : (old ?? stream.rows.peek())));
+    addEventListener("scroll", onScroll, { passive: true });
+    return () => removeEventListener("scroll", onScroll);
   }, []);
 
-  const all = held ?? stream.happened.value;
-  const kinds = useMemo(() => [...new Set(all.map((one) => one.kind))].filter(Boolean).sort(), [all]);
-  const rows = useMemo(() => all.filter((one) => (!kind || one.kind === kind) && says(one, text)), [all, kind, text]);
-  const later = held ? stream.happened.value.findIndex((one) => one === held[0]) : 0;
+  const events = frozen ?? stream.rows.value;
+  const kinds = useMemo(() => [...new Set(events.map((row) => row.kind))].filter(Boolean).sort(), [events]);
+  const rows = useMemo(
+    () => events.filter((row) => (!kind || row.kind === kind) && rowMatches(row, text)),
+    [events, kind, text],
+  );
+  const newCount = frozen ? stream.rows.value.findIndex((row) => row === frozen[0]) : 0;
   return (
     <>
       <div class="events-tools">
@@ -73,84 +76,88 @@ function List({ audit }: { audit: boolean }) {
           ))}
         </select>
         <span role="status">
-          {stream.trouble.value ? <Mark tone="bad">{stream.trouble.value}</Mark> : <Mark tone="good">Live</Mark>}
+          {stream.error.value ? <Status tone="bad">{stream.error.value}</Status> : <Status tone="good">Live</Status>}
         </span>
       </div>
       {rows.length ? (
         <div class="events-list">
-          <Table label="Events" rows={rows} id={(row) => keyOf(row)} columns={columns(audit, setOpened)} />
+          <Table label="Events" rows={rows} rowKey={(row) => rowKey(row)} columns={columns(audit, setOpened)} />
         </div>
       ) : (
-        <Empty title={all.length ? "Nothing matches" : "Nothing has happened in the last 24 hours"}>
-          {!all.length && "What happens from now on appears here."}
-        </Empty>
+        <EmptyState title={events.length ? "Nothing matches" : "Nothing has happened in the last 24 hours"}>
+          {!events.length && "What happens from now on appears here."}
+        </EmptyState>
       )}
-      {later > 0 && (
-        <button class="events-later" onClick={() => scrollTo({ top: 0 })}>
-          {count(later, "new event")}
+      {newCount > 0 && (
+        <button class="events-new" onClick={() => scrollTo({ top: 0 })}>
+          {formatCount(newCount, "new event")}
         </button>
       )}
-      {opened && <Details one={opened} onClose={() => setOpened(null)} />}
+      {opened && <EventDialog row={opened} onClose={() => setOpened(null)} />}
     </>
   );
 }
 
-const keys = new WeakMap<Happening, string>();
-let last = 0;
+const keys = new WeakMap<EventRow, string>();
+let lastKey = 0;
 
-function keyOf(one: Happening): string {
-  let key = keys.get(one);
-  if (!key) keys.set(one, (key = String(++last)));
+function rowKey(row: EventRow): string {
+  let key = keys.get(row);
+  if (!key) keys.set(row, (key = String(++lastKey)));
   return key;
 }
 
-function columns(audit: boolean, open: (one: Happening) => void): Column<Happening>[] {
-  const what = (one: Happening): string =>
-    audit ? `${one.action} ${one.kind} ${one.name}` : `${one.kind} ${one.action}`;
-  const who: Column<Happening> = { title: "Who", cell: (one) => <span title={one.who}>{one.who}</span>, width: "20%" };
-  const name: Column<Happening> = { title: "Name", width: "26%", cell: (one) => <Name one={one} /> };
+function columns(audit: boolean, open: (row: EventRow) => void): Column<EventRow>[] {
+  const describe = (row: EventRow): string =>
+    audit ? `${row.action} ${row.kind} ${row.name}` : `${row.kind} ${row.action}`;
+  const actorColumn: Column<EventRow> = {
+    title: "Who",
+    cell: (row) => <span title={row.actor}>{row.actor}</span>,
+    width: "20%",
+  };
+  const nameColumn: Column<EventRow> = { title: "Name", width: "26%", cell: (row) => <ObjectLink row={row} /> };
   return [
     {
       title: "Time",
       width: "76px",
-      cell: ({ at }) => <time title={full.format(at * 1000)}>{time.format(at * 1000)}</time>,
+      cell: ({ at }) => <time title={dateTimeFormat.format(at * 1000)}>{timeFormat.format(at * 1000)}</time>,
     },
-    ...(audit ? [who] : []),
+    ...(audit ? [actorColumn] : []),
     {
       title: "What",
       width: audit ? "30%" : "140px",
-      cell: (one) => (
-        <button class="events-open" title="Show all of it" onClick={() => open(one)}>
-          {what(one)}
+      cell: (row) => (
+        <button class="events-open" title="Show all of it" onClick={() => open(row)}>
+          {describe(row)}
         </button>
       ),
     },
-    ...(audit ? [] : [name]),
+    ...(audit ? [] : [nameColumn]),
     {
       title: "More",
-      show: "half",
-      cell: (one) => (
-        <span class="reasoned" title={one.more}>
-          {one.more}
+      minViewport: "half",
+      cell: (row) => (
+        <span class="clamped" title={row.summary}>
+          {row.summary}
         </span>
       ),
     },
   ];
 }
 
-function Name({ one }: { one: Happening }) {
-  const page = PAGES[one.kind];
-  if (!page || one.action === "remove") return <span title={one.name}>{one.name}</span>;
-  return <a href={link(page, one.kind === "stack" ? one.name : one.id)}>{one.name}</a>;
+function ObjectLink({ row }: { row: EventRow }) {
+  const page = PAGES[row.kind];
+  if (!page || row.action === "remove") return <span title={row.name}>{row.name}</span>;
+  return <a href={pageUrl(page, row.kind === "stack" ? row.name : row.id)}>{row.name}</a>;
 }
 
-function Details({ one, onClose }: { one: Happening; onClose: () => void }) {
+function EventDialog({ row, onClose }: { row: EventRow; onClose: () => void }) {
   return (
-    <Dialog title={`${one.kind} ${one.action}: ${one.name}`} onClose={onClose} wide>
-      <dl class="events-all">
+    <Dialog title={`${row.kind} ${row.action}: ${row.name}`} onClose={onClose} wide>
+      <dl class="events-details">
         <dt>Time</dt>
-        <dd>{full.format(one.at * 1000)}</dd>
-        {one.all
+        <dd>{dateTimeFormat.format(row.at * 1000)}</dd>
+        {row.details
           .filter(([, value]) => value)
           .map(([name, value], index) => (
             <div key={index}>

@@ -1,89 +1,97 @@
 /** Streams events, newest first, while a page displays them. */
 import { effect, signal } from "@preact/signals";
-import { ApiError, lines } from "../api";
+import { ApiError, streamJson } from "../api";
 import { nodes, services, tasks } from "../live";
-import { can } from "../session";
-import { type AuditRecord, type DockerEvent, type Happening, isNews, ofEvent, ofRecord, ofTask } from "./happening";
+import { canCall } from "../session";
+import {
+  type AuditRecord,
+  type DockerEvent,
+  type EventRow,
+  isRelevantEvent,
+  rowFromEvent,
+  rowFromAuditRecord,
+  rowFromTask,
+} from "./rows";
 
-export const MOST = 5000;
-const BEFORE = 24 * 3600; // seconds of history to load
-const TOGETHER = 100; // ms; batching window
-const AGAIN = 3000; // ms; reconnect delay
+export const MAX_EVENTS = 5000;
+const HISTORY_SECONDS = 24 * 3600; // seconds of history to load
+const BATCH_WINDOW_MS = 100; // ms; batching window
+const RECONNECT_DELAY_MS = 3000; // ms; reconnect delay
 
-export class Stream {
-  readonly happened = signal<readonly Happening[]>([]);
-  readonly trouble = signal("");
-  private readonly stop = new AbortController();
-  private news: Happening[] = [];
-  private last = 0;
+export class EventStream {
+  readonly rows = signal<readonly EventRow[]>([]);
+  readonly error = signal("");
+  private readonly abort = new AbortController();
+  private pending: EventRow[] = [];
+  private newestTime = 0;
 
-  private readonly told = new Map<string, string>(); // last reported state of each task
-  private readonly leave: () => void;
+  private readonly reportedStates = new Map<string, string>(); // last reported state of each task
+  private readonly stopTaskWatch: () => void;
 
   constructor(private readonly audit: boolean) {
-    this.leave = audit ? () => undefined : effect(() => this.look());
-    if (can(audit ? "GET /shoal/v1/cluster/audit" : "GET /events")) void this.run();
+    this.stopTaskWatch = audit ? () => undefined : effect(() => this.addTaskEvents());
+    if (canCall(audit ? "GET /shoal/v1/cluster/audit" : "GET /events")) void this.run();
   }
 
   close(): void {
-    this.leave();
-    this.stop.abort();
+    this.stopTaskWatch();
+    this.abort.abort();
   }
 
   /** Derives events from task state, which covers all nodes. A node emits events only for its own containers. */
-  private look(): void {
-    const first = Date.now() / 1000 - BEFORE;
-    const found: Happening[] = [];
+  private addTaskEvents(): void {
+    const cutoff = Date.now() / 1000 - HISTORY_SECONDS;
+    const rows: EventRow[] = [];
     for (const task of tasks.value.values()) {
-      const one = task.since > first && ofTask(task, services.peek(), nodes.peek());
-      if (!one || this.told.get(task.id) === one.action) continue;
-      this.told.set(task.id, one.action);
-      found.push(one);
+      const row = task.since > cutoff && rowFromTask(task, services.peek(), nodes.peek());
+      if (!row || this.reportedStates.get(task.id) === row.action) continue;
+      this.reportedStates.set(task.id, row.action);
+      rows.push(row);
     }
-    if (found.length) this.add(found.sort((a, b) => a.at - b.at));
+    if (rows.length) this.add(rows.sort((a, b) => a.at - b.at));
   }
 
   private async run(): Promise<void> {
-    const timer = setInterval(() => this.draw(), TOGETHER);
-    while (!this.stop.signal.aborted) {
+    const timer = setInterval(() => this.flush(), BATCH_WINDOW_MS);
+    while (!this.abort.signal.aborted) {
       try {
         await this.read();
-        this.trouble.value = "The server ended the connection.";
+        this.error.value = "The server ended the connection.";
       } catch (error) {
-        this.trouble.value = error instanceof Error ? error.message : String(error);
+        this.error.value = error instanceof Error ? error.message : String(error);
         if (error instanceof ApiError && error.status >= 400 && error.status < 500) break;
       }
-      await new Promise((resolve) => setTimeout(resolve, AGAIN));
+      await new Promise((resolve) => setTimeout(resolve, RECONNECT_DELAY_MS));
     }
     clearInterval(timer);
   }
 
   private async read(): Promise<void> {
-    const since = this.last || Date.now() / 1000 - BEFORE;
-    const known = this.last;
+    const since = this.newestTime || Date.now() / 1000 - HISTORY_SECONDS;
+    const resumeTime = this.newestTime;
     const path = this.audit ? "/shoal/v1/cluster/audit" : "/events";
-    for await (const line of lines<unknown>(`${path}?since=${since.toFixed(6)}`, this.stop.signal)) {
-      if (!this.audit && !isNews(line as DockerEvent)) continue;
-      const one = this.audit ? ofRecord(line as AuditRecord) : ofEvent(line as DockerEvent);
-      if (one.at <= known) continue;
-      this.last = Math.max(this.last, one.at);
-      this.news.push(one);
+    for await (const line of streamJson<unknown>(`${path}?since=${since.toFixed(6)}`, this.abort.signal)) {
+      if (!this.audit && !isRelevantEvent(line as DockerEvent)) continue;
+      const row = this.audit ? rowFromAuditRecord(line as AuditRecord) : rowFromEvent(line as DockerEvent);
+      if (row.at <= resumeTime) continue;
+      this.newestTime = Math.max(this.newestTime, row.at);
+      this.pending.push(row);
     }
   }
 
-  private draw(): void {
-    if (!this.news.length) return;
-    this.trouble.value = "";
-    this.add(this.news);
-    this.news = [];
+  private flush(): void {
+    if (!this.pending.length) return;
+    this.error.value = "";
+    this.add(this.pending);
+    this.pending = [];
   }
 
-  /** Merges `news`, sorted oldest first, into the list. They may predate existing entries. */
-  private add(news: readonly Happening[]): void {
-    const known = this.happened.peek();
-    const later = known.findIndex((one) => one.at <= news[0]!.at);
-    const place = later < 0 ? known.length : later;
-    const mixed = [...known.slice(0, place), ...news].sort((a, b) => b.at - a.at);
-    this.happened.value = [...mixed, ...known.slice(place)].slice(0, MOST);
+  /** Merges `pending`, sorted oldest first, into the list. They may predate existing entries. */
+  private add(pending: readonly EventRow[]): void {
+    const existing = this.rows.peek();
+    const firstOlder = existing.findIndex((row) => row.at <= pending[0]!.at);
+    const index = firstOlder < 0 ? existing.length : firstOlder;
+    const merged = [...existing.slice(0, index), ...pending].sort((a, b) => b.at - a.at);
+    this.rows.value = [...merged, ...existing.slice(index)].slice(0, MAX_EVENTS);
   }
 }

@@ -1,16 +1,16 @@
 import type { PageProps } from "../pages";
-import { can } from "../session";
-import { ACCOUNTS, Accounts } from "./accounts";
+import { canCall } from "../session";
+import { CREDENTIALS_PATH, RegistryCredentials } from "./credentials";
 import { Repositories } from "./repositories";
 import { Tags } from "./tags";
 
 /** Lists the repositories in the cluster's registry, or the tags of one repository. */
-export default function Images({ rest: [repository] }: PageProps) {
+export default function Images({ segments: [repository] }: PageProps) {
   if (repository) return <Tags key={repository} repository={repository} />;
   return (
     <>
       <Repositories />
-      {can(`GET ${ACCOUNTS}`) && <Accounts />}
+      {canCall(`GET ${CREDENTIALS_PATH}`) && <RegistryCredentials />}
     </>
   );
 }

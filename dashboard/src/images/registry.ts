@@ -9,7 +9,7 @@ export interface Repository {
   size: number;
 }
 
-export interface Keeper {
+export interface StorageNode {
   id: string;
   hostname: string;
   blobs: number;
@@ -17,10 +17,10 @@ export interface Keeper {
   waiting: number;
 }
 
-export interface Usage {
+export interface RegistryUsage {
   config: { Copies: number; Patience: number };
   repositories: Repository[];
-  nodes: Keeper[];
+  nodes: StorageNode[];
   blobs: number;
   size: number;
   idle: number;
@@ -28,7 +28,7 @@ export interface Usage {
 }
 
 /** What a garbage collection removed. */
-export interface Collected {
+export interface GarbageCollectionResult {
   manifests: number;
   blobs: number;
   size: number;
@@ -46,7 +46,7 @@ export interface Tag {
  * Splits `localhost:5000/team/app:1.0@sha256:…` into `team/app`, `1.0` and the digest. The host is dropped because the
  * cluster's registry can have any name.
  */
-export function split(image: string): [repository: string, tag: string, digest: string] {
+export function splitImageReference(image: string): [repository: string, tag: string, digest: string] {
   const [named = "", digest = ""] = image.split("@");
   const [first = "", ...rest] = named.split("/");
   const path = rest.length && (first.includes(":") || first === "localhost") ? rest.join("/") : named;
@@ -57,9 +57,9 @@ export function split(image: string): [repository: string, tag: string, digest: 
 }
 
 /** Returns the services that run the tagged image. */
-export function users(services: Iterable<Service>, repository: string, tag: Tag): Service[] {
+export function servicesUsingTag(services: Iterable<Service>, repository: string, tag: Tag): Service[] {
   return [...services].filter((service) => {
-    const [name, own, digest] = split(service.image);
-    return name === repository && (digest ? digest === tag.digest : own === tag.tag);
+    const [name, serviceTag, digest] = splitImageReference(service.image);
+    return name === repository && (digest ? digest === tag.digest : serviceTag === tag.tag);
   });
 }

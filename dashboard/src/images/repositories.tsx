@@ -1,59 +1,63 @@
 import { useState } from "preact/hooks";
-import { send } from "../api";
-import { link } from "../router";
-import { ask } from "../ui/dialog";
-import { Empty } from "../ui/empty";
-import { Head } from "../ui/head";
-import { Mark } from "../ui/mark";
+import { sendJson } from "../api";
+import { pageUrl } from "../router";
+import { askConfirmation } from "../ui/dialog";
+import { EmptyState } from "../ui/empty-state";
+import { PageHeader } from "../ui/page-header";
+import { Status } from "../ui/status";
 import { Table } from "../ui/table";
-import { act } from "../ui/toast";
-import { count, size } from "../ui/units";
+import { runWithToast } from "../ui/toast";
+import { formatCount, formatBytes } from "../ui/units";
 import "./images.css";
-import { useLoaded } from "../ui/load";
-import type { Collected, Usage } from "./registry";
+import { useFetch } from "../ui/data-hooks";
+import type { GarbageCollectionResult, RegistryUsage } from "./registry";
 
-const GRACE = 3600; // seconds; protects data uploaded by pushes in progress
+const GC_GRACE_SECONDS = 3600; // seconds; protects data uploaded by pushes in progress
 
 export function Repositories() {
-  const [usage, trouble, again] = useLoaded<Usage>("/shoal/v1/registry/usage");
+  const [usage, error, reload] = useFetch<RegistryUsage>("/shoal/v1/registry/usage");
   const [text, setText] = useState("");
-  const rows = (usage?.repositories ?? []).filter((one) => one.name.toLowerCase().includes(text.toLowerCase()));
+  const rows = (usage?.repositories ?? []).filter((repository) =>
+    repository.name.toLowerCase().includes(text.toLowerCase()),
+  );
 
-  const free = async (): Promise<void> => {
+  const collectGarbage = async (): Promise<void> => {
     let untagged = false;
     const text = (
       <>
         <p>
           Layers that no image of the registry has any more are removed from all nodes, but for those of the last hour.
         </p>
-        <label class="inline images-also">
+        <label class="inline images-option">
           <input type="checkbox" onChange={(event) => (untagged = event.currentTarget.checked)} />
           Also images without a tag that no service uses
         </label>
       </>
     );
-    if (!(await ask({ title: "Free space?", text, action: "Remove" }))) return;
-    await act(
-      () => send<Collected>("POST", "/shoal/v1/registry/collect", { grace: GRACE, untagged }),
-      (told) => `Removed ${count(told.manifests, "image")} and ${count(told.blobs, "layer")}: ${size(told.size)}.`,
+    if (!(await askConfirmation({ title: "Free space?", text, action: "Remove" }))) return;
+    await runWithToast(
+      () =>
+        sendJson<GarbageCollectionResult>("POST", "/shoal/v1/registry/collect", { grace: GC_GRACE_SECONDS, untagged }),
+      (removed) =>
+        `Removed ${formatCount(removed.manifests, "image")} and ${formatCount(removed.blobs, "layer")}: ${formatBytes(removed.size)}.`,
     );
-    await again();
+    await reload();
   };
   return (
     <>
-      <Head title="Images">
-        <button onClick={() => void again()}>Look again</button>
-        <button disabled={!usage?.repositories.length} onClick={() => void free()}>
+      <PageHeader title="Images">
+        <button onClick={() => void reload()}>Look again</button>
+        <button disabled={!usage?.repositories.length} onClick={() => void collectGarbage()}>
           Free space
         </button>
-      </Head>
-      {trouble ? (
-        <Empty title="The registry could not be read">{trouble}</Empty>
+      </PageHeader>
+      {error ? (
+        <EmptyState title="The registry could not be read">{error}</EmptyState>
       ) : !usage ? null : !usage.repositories.length ? (
-        <Empty title="The cluster's registry is empty">
+        <EmptyState title="The cluster's registry is empty">
           <code>shoal up</code> puts the images there that it builds; <code>docker push localhost:5000/NAME</code> does
           so too.
-        </Empty>
+        </EmptyState>
       ) : (
         <>
           <div class="images-tools">
@@ -64,51 +68,69 @@ export function Repositories() {
               value={text}
               onInput={(event) => setText(event.currentTarget.value)}
             />
-            <p class="hint">{summary(usage)}</p>
+            <p class="hint">{summarizeUsage(usage)}</p>
           </div>
-          {usage.thin > 0 && <Mark tone="warn">{count(usage.thin, "layer")} on fewer nodes than wanted</Mark>}
+          {usage.thin > 0 && <Status tone="warn">{formatCount(usage.thin, "layer")} on fewer nodes than wanted</Status>}
           <Table
             label="Repositories"
             rows={rows}
-            id={(one) => one.name}
+            rowKey={(repository) => repository.name}
             columns={[
               {
                 title: "Repository",
-                by: (one) => one.name,
-                cell: (one) => <a href={link("images", one.name)}>{one.name}</a>,
+                sortKey: (repository) => repository.name,
+                cell: (repository) => <a href={pageUrl("images", repository.name)}>{repository.name}</a>,
               },
-              { title: "Tags", by: (one) => one.tags, cell: (one) => one.tags, width: "80px", figure: true },
-              { title: "Size", by: (one) => one.size, cell: (one) => size(one.size), width: "100px", figure: true },
+              {
+                title: "Tags",
+                sortKey: (repository) => repository.tags,
+                cell: (repository) => repository.tags,
+                width: "80px",
+                numeric: true,
+              },
+              {
+                title: "Size",
+                sortKey: (repository) => repository.size,
+                cell: (repository) => formatBytes(repository.size),
+                width: "100px",
+                numeric: true,
+              },
             ]}
           />
-          <h2 class="images-part">Nodes that keep them</h2>
+          <h2 class="images-heading">Nodes that keep them</h2>
           <Table
             label="Nodes"
             rows={usage.nodes}
-            id={(one) => one.id}
+            rowKey={(node) => node.id}
             columns={[
               {
                 title: "Node",
-                by: (one) => one.hostname,
-                cell: (one) => <a href={link("nodes", one.id)}>{one.hostname || one.id}</a>,
+                sortKey: (node) => node.hostname,
+                cell: (node) => <a href={pageUrl("nodes", node.id)}>{node.hostname || node.id}</a>,
               },
               {
                 title: "Layers",
-                by: (one) => one.blobs,
-                cell: (one) => one.blobs,
+                sortKey: (node) => node.blobs,
+                cell: (node) => node.blobs,
                 width: "80px",
-                figure: true,
-                show: "half",
+                numeric: true,
+                minViewport: "half",
               },
               {
                 title: "To come",
-                by: (one) => one.waiting,
-                cell: (one) => one.waiting,
+                sortKey: (node) => node.waiting,
+                cell: (node) => node.waiting,
                 width: "90px",
-                figure: true,
-                show: "half",
+                numeric: true,
+                minViewport: "half",
               },
-              { title: "Size", by: (one) => one.size, cell: (one) => size(one.size), width: "100px", figure: true },
+              {
+                title: "Size",
+                sortKey: (node) => node.size,
+                cell: (node) => formatBytes(node.size),
+                width: "100px",
+                numeric: true,
+              },
             ]}
           />
         </>
@@ -117,7 +139,7 @@ export function Repositories() {
   );
 }
 
-function summary({ size: bytes, config, idle }: Usage): string {
+function summarizeUsage({ size: bytes, config, idle }: RegistryUsage): string {
   const copies = config.Copies === 1 ? "one copy" : `${config.Copies} copies`;
-  return `${size(bytes)}, ${copies} of each layer${idle ? `; ${size(idle)} that no image names` : ""}`;
+  return `${formatBytes(bytes)}, ${copies} of each layer${idle ? `; ${formatBytes(idle)} that no image names` : ""}`;
 }

@@ -1,24 +1,24 @@
 import { useEffect, useState } from "preact/hooks";
-import { login, refusal } from "../session";
-import { leave, provider, type Provider } from "./provider";
+import { login, oidcError } from "../session";
+import { startOidcLogin, fetchProvider, type OidcProvider } from "./oidc";
 
 /** Renders the login form for `shoald --dashboard`, whose users have a token. */
 export function Login() {
-  const [failed, setFailed] = useState(refusal.value);
-  const [other, setOther] = useState<Provider>();
+  const [error, setError] = useState(oidcError.value);
+  const [provider, setProvider] = useState<OidcProvider>();
   const [busy, setBusy] = useState(false);
-  useEffect(() => void provider().then(setOther, () => undefined), []); // token login still works if this fails
-  const enter = async (event: SubmitEvent): Promise<void> => {
+  useEffect(() => void fetchProvider().then(setProvider, () => undefined), []); // token login still works if this fails
+  const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     const token = new FormData(event.target as HTMLFormElement).get("token");
     setBusy(true);
-    setFailed("");
-    await login(String(token).trim()).catch((error: Error) => setFailed(error.message));
+    setError("");
+    await login(String(token).trim()).catch((error: Error) => setError(error.message));
     setBusy(false);
   };
   return (
     <main class="login">
-      <form onSubmit={(event) => void enter(event)}>
+      <form onSubmit={(event) => void submit(event)}>
         <img src="./icon.svg" width="48" height="48" alt="" />
         <h1>Shoal</h1>
         <label>
@@ -29,13 +29,16 @@ export function Login() {
           An administrator makes it with <code>shoal user create</code>. The address of <code>shoal dashboard</code> is
           good for one browser: start the command again for another.
         </p>
-        {failed && <p role="alert">{failed}</p>}
+        {error && <p role="alert">{error}</p>}
         <button class="primary" disabled={busy}>
           Log in
         </button>
-        {other?.address && (
-          <button type="button" onClick={() => void leave(other).catch((error: Error) => setFailed(error.message))}>
-            Sign in by {other.name}
+        {provider?.address && (
+          <button
+            type="button"
+            onClick={() => void startOidcLogin(provider).catch((error: Error) => setError(error.message))}
+          >
+            Sign in by {provider.name}
           </button>
         )}
       </form>

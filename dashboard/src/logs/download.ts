@@ -1,22 +1,26 @@
-import type { Line } from "./frames";
-import type { Writer } from "./view";
+import type { LogLine } from "./frames";
+import type { LogSource } from "./view";
 
 /** Formats lines as plain text without colors. */
-export function written(lines: readonly Line[], writer: ((task: string) => Writer) | null): string {
+export function formatLog(lines: readonly LogLine[], sourceOf: ((task: string) => LogSource) | null): string {
   return lines
     .map(
       (line) =>
-        `${line.at} ${writer ? `${writer(line.task).text} ` : ""}${line.error ? "stderr " : ""}${line.json ?? line.plain}\n`,
+        `${line.at} ${sourceOf ? `${sourceOf(line.task).text} ` : ""}${line.isStderr ? "stderr " : ""}${line.json ?? line.plain}\n`,
     )
     .join("");
 }
 
 /** Downloads the lines as a file. */
-export function save(lines: readonly Line[], name: string, writer: ((task: string) => Writer) | null): void {
-  const address = URL.createObjectURL(new Blob([written(lines, writer)], { type: "text/plain" }));
+export function downloadLog(
+  lines: readonly LogLine[],
+  name: string,
+  sourceOf: ((task: string) => LogSource) | null,
+): void {
+  const url = URL.createObjectURL(new Blob([formatLog(lines, sourceOf)], { type: "text/plain" }));
   const anchor = document.createElement("a");
-  anchor.href = address;
+  anchor.href = url;
   anchor.download = `${name}.log`;
   anchor.click();
-  setTimeout(() => URL.revokeObjectURL(address), 60_000);
+  setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }

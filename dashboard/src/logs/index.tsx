@@ -1,53 +1,62 @@
 import { useRef } from "preact/hooks";
 import { connection, services, tasks } from "../live";
 import type { PageProps } from "../pages";
-import { link, replace } from "../router";
-import { Empty } from "../ui/empty";
-import { Head } from "../ui/head";
-import { Pick, STACK } from "../ui/pick";
-import { Log, type Subject } from "./log";
+import { pageUrl, replaceUrl } from "../router";
+import { EmptyState } from "../ui/empty-state";
+import { PageHeader } from "../ui/page-header";
+import { TaskSelector, STACK_PREFIX } from "../ui/task-selector";
+import { LogPanel, type LogTarget } from "./panel";
 import "./logs.css";
 
-const RUNS = ["starting", "running"];
+const ACTIVE_STATES = ["starting", "running"];
 
 /** Shows the logs selected by `?stack=NAME`, `?service=ID`, `?task=ID` or `?container=ID`. */
 export default function Logs({ query }: PageProps) {
-  const said = (name: string): string => query.get(name) ?? "";
-  const [stack, task, container] = [said("stack"), said("task"), said("container")];
-  const service = said("service") || (tasks.value.get(task)?.service ?? "");
+  const param = (name: string): string => query.get(name) ?? "";
+  const [stack, task, container] = [param("stack"), param("task"), param("container")];
+  const service = param("service") || (tasks.value.get(task)?.service ?? "");
   const key = container || task || stack || service;
-  const subject = useRef<{ key: string; found: Subject } | null>(null); // retained after the source is removed
-  if (subject.current?.key !== key) {
-    const found = subjectOf(stack, service, task, container);
-    subject.current = found && { key, found };
+  const target = useRef<{ key: string; value: LogTarget } | null>(null); // retained after the source is removed
+  if (target.current?.key !== key) {
+    const value = resolveLogTarget(stack, service, task, container);
+    target.current = value && { key, value };
   }
   const pick = (service: string, task: string): void => {
-    if (service.startsWith(STACK)) replace(link("logs", { stack: service.slice(STACK.length) }));
-    else replace(link("logs", { ...(service && { service }), ...(task && { task }) }));
+    if (service.startsWith(STACK_PREFIX)) replaceUrl(pageUrl("logs", { stack: service.slice(STACK_PREFIX.length) }));
+    else replaceUrl(pageUrl("logs", { ...(service && { service }), ...(task && { task }) }));
   };
   return (
     <div class="logs">
-      <Head title="Logs">
-        <Pick whole service={stack ? STACK + stack : service} task={task} all="All tasks" onPick={pick} />
-      </Head>
-      {subject.current ? (
-        <Log key={key} {...subject.current.found} />
+      <PageHeader title="Logs">
+        <TaskSelector
+          allowStack
+          service={stack ? STACK_PREFIX + stack : service}
+          task={task}
+          allTasksLabel="All tasks"
+          onSelect={pick}
+        />
+      </PageHeader>
+      {target.current ? (
+        <LogPanel key={key} {...target.current.value} />
       ) : key && connection.value.state === "waiting" ? null : (
-        <Empty title={key ? "There is no such service" : "Choose a stack or a service"}>
+        <EmptyState title={key ? "There is no such service" : "Choose a stack or a service"}>
           Its tasks' lines appear here as they write them.
-        </Empty>
+        </EmptyState>
       )}
     </div>
   );
 }
 
-function subjectOf(stack: string, service: string, task: string, container: string): Subject | null {
-  const log = (...parts: string[]): string => `/${[...parts.map(encodeURIComponent), "logs"].join("/")}`;
-  if (container) return { name: container, path: log("containers", container), services: [], over: () => true };
-  const all = [...services.value.values()].filter(({ id, stack: own }) => (stack ? own === stack : id === service));
-  const over = (): boolean => !RUNS.includes(tasks.peek().get(task)?.state ?? "");
-  if (task) return { name: all[0]?.name ?? task, path: log("tasks", task), services: [], over };
-  if (!all.length) return null;
-  const path = stack ? log("shoal", "v1", "cluster", "stacks", stack) : log("services", service);
-  return { name: stack || all[0]!.name, path, services: all, over: () => false };
+function resolveLogTarget(stack: string, service: string, task: string, container: string): LogTarget | null {
+  const logPath = (...parts: string[]): string => `/${[...parts.map(encodeURIComponent), "logs"].join("/")}`;
+  if (container)
+    return { name: container, path: logPath("containers", container), services: [], isComplete: () => true };
+  const matching = [...services.value.values()].filter(({ id, stack: serviceStack }) =>
+    stack ? serviceStack === stack : id === service,
+  );
+  const isComplete = (): boolean => !ACTIVE_STATES.includes(tasks.peek().get(task)?.state ?? "");
+  if (task) return { name: matching[0]?.name ?? task, path: logPath("tasks", task), services: [], isComplete };
+  if (!matching.length) return null;
+  const path = stack ? logPath("shoal", "v1", "cluster", "stacks", stack) : logPath("services", service);
+  return { name: stack || matching[0]!.name, path, services: matching, isComplete: () => false };
 }

@@ -1,117 +1,117 @@
 import { describe, expect, test } from "vitest";
-import { pieces, plain } from "./ansi";
-import { kept } from "./book";
-import { Frames, type Line, Lines, Raw, lineOf } from "./frames";
-import { ERROR, INFO, NONE, WARN, levelOf } from "./levels";
-import { matches, parts, pattern } from "./search";
+import { parseAnsi, stripAnsi } from "./ansi";
+import { appendLines } from "./buffer";
+import { MultiplexedParser, type LogLine, LineAssembler, TtyParser, createLogLine } from "./frames";
+import { ERROR, INFO, NONE, WARN, detectLevel } from "./levels";
+import { lineMatches, highlightLine, searchPattern } from "./search";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
-const HEAD = "2026-01-02T03:04:05.123456000Z com.docker.swarm.node.id=n1,com.docker.swarm.task.id=t1 ";
+const PREFIX = "2026-01-02T03:04:05.123456000Z com.docker.swarm.node.id=n1,com.docker.swarm.task.id=t1 ";
 
 function frame(stream: number, data: Uint8Array): Uint8Array {
-  const found = new Uint8Array(8 + data.length);
-  found[0] = stream;
-  new DataView(found.buffer).setUint32(4, data.length);
-  found.set(data, 8);
-  return found;
+  const result = new Uint8Array(8 + data.length);
+  result[0] = stream;
+  new DataView(result.buffer).setUint32(4, data.length);
+  result.set(data, 8);
+  return result;
 }
 
-function together(...parts: Uint8Array[]): Uint8Array {
+function concat(...parts: Uint8Array[]): Uint8Array {
   return new Uint8Array(parts.flatMap((part) => [...part]));
 }
 
-function read(frames: Frames | Raw, chunks: Uint8Array[]): Line[] {
-  const lines = new Lines();
+function parseChunks(frames: MultiplexedParser | TtyParser, chunks: Uint8Array[]): LogLine[] {
+  const lines = new LineAssembler();
   return chunks
     .flatMap((chunk) => [...frames.feed(chunk)].map((frame) => lines.add(frame)))
     .filter((line) => line !== undefined);
 }
 
-describe("the stream", () => {
-  const sent = together(frame(1, bytes(`${HEAD}grüße\n`)), frame(2, bytes(`${HEAD}oh no\r\n`)));
+describe("stream parsing", () => {
+  const sent = concat(frame(1, bytes(`${PREFIX}grüße\n`)), frame(2, bytes(`${PREFIX}oh no\r\n`)));
 
-  test("has its lines wherever its chunks end", () => {
+  test("yields the same lines for any chunk boundary", () => {
     for (let cut = 0; cut <= sent.length; cut++) {
-      const lines = read(new Frames(), [sent.slice(0, cut), sent.slice(cut)]);
-      expect(lines.map(({ text, error, task }) => [text, error, task])).toEqual([
+      const lines = parseChunks(new MultiplexedParser(), [sent.slice(0, cut), sent.slice(cut)]);
+      expect(lines.map(({ text, isStderr: error, task }) => [text, error, task])).toEqual([
         ["grüße", false, "t1"],
         ["oh no", true, "t1"],
       ]);
     }
   });
 
-  test("joins a long line of several frames, also where one ends within a character", () => {
+  test("joins a line that spans frames, even if a character is split", () => {
     const euro = bytes("€");
     const chunks = [
-      frame(1, together(bytes(HEAD), euro.slice(0, 1))),
-      frame(1, together(bytes(HEAD), euro.slice(1), bytes("!\n"))),
+      frame(1, concat(bytes(PREFIX), euro.slice(0, 1))),
+      frame(1, concat(bytes(PREFIX), euro.slice(1), bytes("!\n"))),
     ];
-    expect(read(new Frames(), chunks).map((line) => line.text)).toEqual(["€!"]);
+    expect(parseChunks(new MultiplexedParser(), chunks).map((line) => line.text)).toEqual(["€!"]);
   });
 
-  test("of a terminal has no frames", () => {
-    const sent = bytes(`${HEAD}one\r\n${HEAD}two\r\n`);
-    const lines = read(new Raw(), [sent.slice(0, 130), sent.slice(130)]);
+  test("reads TTY output, which has no frames", () => {
+    const sent = bytes(`${PREFIX}one\r\n${PREFIX}two\r\n`);
+    const lines = parseChunks(new TtyParser(), [sent.slice(0, 130), sent.slice(130)]);
     expect(lines.map((line) => line.text)).toEqual(["one", "two"]);
     expect(lines[0]!.at).toBe("2026-01-02T03:04:05.123456000Z");
   });
 });
 
-describe("what is kept", () => {
-  const line = (at: number, text = "x"): Line => lineOf(String(at).padStart(5, "0"), "t", false, text);
+describe("line buffer", () => {
+  const line = (at: number, text = "x"): LogLine => createLogLine(String(at).padStart(5, "0"), "t", false, text);
 
-  test("is in the order of time, and the newest", () => {
-    const first = kept([], [line(5), line(7)]);
-    const all = kept(first, [line(9), line(6)], 3);
-    expect(all.map(({ at }) => Number(at))).toEqual([6, 7, 9]);
+  test("keeps the newest lines in time order", () => {
+    const first = appendLines([], [line(5), line(7)]);
+    const lines = appendLines(first, [line(9), line(6)], 3);
+    expect(lines.map(({ at }) => Number(at))).toEqual([6, 7, 9]);
   });
 
-  test("has no more characters than it may", () => {
-    expect(kept([line(1, "aaaa"), line(2, "bbbb")], [line(3, "cccc")], 10, 9).map(({ text }) => text)).toEqual([
+  test("enforces the character limit", () => {
+    expect(appendLines([line(1, "aaaa"), line(2, "bbbb")], [line(3, "cccc")], 10, 9).map(({ text }) => text)).toEqual([
       "bbbb",
       "cccc",
     ]);
   });
 });
 
-describe("text for terminals", () => {
-  test("shows its colours", () => {
-    expect(pieces("\x1b[1;31mbad\x1b[0m fine \x1b[38;5;46mgreen\x1b[39m")).toEqual([
-      { text: "bad", look: "ink-1 bold" },
-      { text: " fine ", look: "" },
-      { text: "green", look: "ink-2" },
+describe("ANSI escapes", () => {
+  test("are converted to color classes", () => {
+    expect(parseAnsi("\x1b[1;31mbad\x1b[0m fine \x1b[38;5;46mgreen\x1b[39m")).toEqual([
+      { text: "bad", classes: "fg-1 bold" },
+      { text: " fine ", classes: "" },
+      { text: "green", classes: "fg-2" },
     ]);
   });
 
-  test("cannot do anything else", () => {
+  test("other than styles are stripped or escaped", () => {
     const text = "\x1b]0;title\x07\x1b[2Ja\x1b[10;5Hb\x1b]8;;http://x\x1b\\c\x07\u202ed\x1b";
-    expect(plain(text)).toBe("abc\\x07\\u202ed\\x1b");
+    expect(stripAnsi(text)).toBe("abc\\x07\\u202ed\\x1b");
     expect(
-      pieces(text)
+      parseAnsi(text)
         .map((piece) => piece.text)
         .join(""),
-    ).toBe(plain(text));
+    ).toBe(stripAnsi(text));
   });
 });
 
 describe("searching", () => {
-  const line = lineOf("", "t", false, "an \x1b[31mErr\x1b[0mor and <b>error</b>");
+  const line = createLogLine("", "t", false, "an \x1b[31mErr\x1b[0mor and <b>error</b>");
 
-  test("finds text, not patterns, in small letters and capitals", () => {
-    expect(matches(line, pattern("ERROR")!)).toBe(true);
-    expect(matches(line, pattern("err.r")!)).toBe(false);
-    expect(matches(line, pattern("<B>")!)).toBe(true);
-    expect(pattern("")).toBeNull();
+  test("matches literal text, ignoring case", () => {
+    expect(lineMatches(line, searchPattern("ERROR")!)).toBe(true);
+    expect(lineMatches(line, searchPattern("err.r")!)).toBe(false);
+    expect(lineMatches(line, searchPattern("<B>")!)).toBe(true);
+    expect(searchPattern("")).toBeNull();
   });
 
-  test("marks hits over colours", () => {
+  test("highlights matches across color changes", () => {
     expect(
-      parts(line, pattern("error"))
-        .filter((part) => part.hit)
+      highlightLine(line, searchPattern("error"))
+        .filter((part) => part.isMatch)
         .map((part) => part.text),
     ).toEqual(["Err", "or", "error"]);
     expect(
-      parts(line, null)
+      highlightLine(line, null)
         .map((part) => part.text)
         .join(""),
     ).toBe(line.plain);
@@ -128,27 +128,27 @@ describe("levels", () => {
     ["ValueError: no such item", ERROR],
     ["[1234] INFO started", INFO],
     ["0 errors, no warning was given", NONE],
-  ])("%s", (text, level) => expect(levelOf(text)).toBe(level));
+  ])("%s", (text, level) => expect(detectLevel(text)).toBe(level));
 
-  test("a trace belongs to the line before it", () => {
-    const sent = together(...["Traceback (a):\n", "  File x\n", "next\n"].map((text) => frame(2, bytes(HEAD + text))));
-    expect(read(new Frames(), [sent]).map(({ level }) => level)).toEqual([ERROR, ERROR, NONE]);
+  test("an indented line inherits the level of the previous line", () => {
+    const sent = concat(...["Traceback (a):\n", "  File x\n", "next\n"].map((text) => frame(2, bytes(PREFIX + text))));
+    expect(parseChunks(new MultiplexedParser(), [sent]).map(({ level }) => level)).toEqual([ERROR, ERROR, NONE]);
   });
 });
 
-describe("a line of JSON", () => {
-  test("is its message with its fields, and what was written is kept", () => {
-    const written = '{"time":"x","level":"warn","msg":"slow <b>","ms":900,"path":"/a b","tags":["a"],"ok":null}';
-    const line = lineOf("", "t", false, written);
-    expect(line).toMatchObject({ level: WARN, plain: 'slow <b> ms=900 path="/a b" tags=["a"] ok=null', json: written });
-    expect(parts(line, null).filter(({ look }) => look === "field")[0]!.text).toBe("ms=900");
+describe("a JSON line", () => {
+  test("is formatted as a message with fields and keeps the original text", () => {
+    const raw = '{"time":"x","level":"warn","msg":"slow <b>","ms":900,"path":"/a b","tags":["a"],"ok":null}';
+    const line = createLogLine("", "t", false, raw);
+    expect(line).toMatchObject({ level: WARN, plain: 'slow <b> ms=900 path="/a b" tags=["a"] ok=null', json: raw });
+    expect(highlightLine(line, null).filter(({ classes }) => classes === "field")[0]!.text).toBe("ms=900");
   });
 
   test.each(['{"a": 1', "{}", "[1]", "{a}"])("%s is text", (text) => {
-    expect(lineOf("", "t", false, text)).toMatchObject({ plain: text });
+    expect(createLogLine("", "t", false, text)).toMatchObject({ plain: text });
   });
 
-  test("of pino has a number for its level", () => {
-    expect(lineOf("", "t", false, '{"level":50,"msg":"x"}').level).toBe(ERROR);
+  test("can have a numeric level, as in pino", () => {
+    expect(createLogLine("", "t", false, '{"level":50,"msg":"x"}').level).toBe(ERROR);
   });
 });

@@ -1,42 +1,44 @@
 /** Text search in log lines. */
-import { type Piece, pieces } from "./ansi";
-import type { Line } from "./frames";
+import { type StyledText, parseAnsi } from "./ansi";
+import type { LogLine } from "./frames";
 
 /** Returns a case-insensitive pattern for the literal `text`, or null if it is empty. */
-export function pattern(text: string): RegExp | null {
+export function searchPattern(text: string): RegExp | null {
   return text ? new RegExp(text.replace(/[\\^$.*+?()[\]{}|/]/g, "\\$&"), "gi") : null;
 }
 
-const answers = new WeakMap<Line, [RegExp, boolean]>(); // caches each line's match result
+const matchCache = new WeakMap<LogLine, [RegExp, boolean]>(); // caches each line's match result
 
-export function matches(line: Line, wanted: RegExp): boolean {
-  const known = answers.get(line);
-  if (known?.[0] === wanted) return known[1];
-  wanted.lastIndex = 0;
-  const found = wanted.test(line.plain);
-  answers.set(line, [wanted, found]);
-  return found;
+export function lineMatches(line: LogLine, pattern: RegExp): boolean {
+  const cached = matchCache.get(line);
+  if (cached?.[0] === pattern) return cached[1];
+  pattern.lastIndex = 0;
+  const result = pattern.test(line.plain);
+  matchCache.set(line, [pattern, result]);
+  return result;
 }
 
-export interface Part extends Piece {
-  hit: boolean;
+export interface HighlightedText extends StyledText {
+  isMatch: boolean;
 }
 
 /** Splits the line's styled pieces at match boundaries. */
-export function parts(line: Line, wanted: RegExp | null): Part[] {
-  const hits = wanted ? [...line.plain.matchAll(wanted)].map((hit) => [hit.index, hit.index + hit[0].length]) : [];
-  const found: Part[] = [];
-  let at = 0; // offset in the whole line
-  for (const { text, look } of pieces(line.text)) {
-    const end = at + text.length;
-    const edges = hits.flat().filter((edge) => edge > at && edge < end);
-    let from = at;
+export function highlightLine(line: LogLine, pattern: RegExp | null): HighlightedText[] {
+  const ranges = pattern
+    ? [...line.plain.matchAll(pattern)].map((isMatch) => [isMatch.index, isMatch.index + isMatch[0].length])
+    : [];
+  const parts: HighlightedText[] = [];
+  let offset = 0; // offset in the whole line
+  for (const { text, classes } of parseAnsi(line.text)) {
+    const end = offset + text.length;
+    const edges = ranges.flat().filter((edge) => edge > offset && edge < end);
+    let from = offset;
     for (const to of [...edges, end]) {
-      const hit = hits.some(([begin, over]) => begin! <= from && over! >= to);
-      found.push({ text: text.slice(from - at, to - at), look, hit });
+      const isMatch = ranges.some(([start, finish]) => start! <= from && finish! >= to);
+      parts.push({ text: text.slice(from - offset, to - offset), classes, isMatch });
       from = to;
     }
-    at = end;
+    offset = end;
   }
-  return found;
+  return parts;
 }

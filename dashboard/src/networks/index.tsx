@@ -1,14 +1,14 @@
 import { useState } from "preact/hooks";
-import { send } from "../api";
-import { may, session } from "../session";
-import { type Thing, Things } from "../things";
-import { STACK } from "../things/users";
+import { sendJson } from "../api";
+import { canManage, session } from "../session";
+import { type Resource, ResourceList } from "../resources";
+import { STACK_LABEL } from "../resources/consumers";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
-import { useLoaded } from "../ui/load";
+import { useFetch } from "../ui/data-hooks";
 import { toast } from "../ui/toast";
 
-interface Told {
+interface NetworkSummary {
   Id: string;
   Name: string;
   Driver: string;
@@ -18,35 +18,40 @@ interface Told {
   IPAM?: { Config?: { Subnet?: string }[] | null };
 }
 
-interface Network extends Thing {
+interface Network extends Resource {
   kind: string;
   subnets: string;
 }
 
-const OWN = new Set(["bridge", "host", "none"]); // built-in networks of every node
+const BUILT_IN_NETWORKS = new Set(["bridge", "host", "none"]); // built-in networks of every node
 
 export default function Networks() {
-  const [found, trouble, again] = useLoaded<Told[]>("/networks");
-  const things = found?.map((one): Network => ({
-    id: one.Id,
-    name: one.Name,
-    kind: one.Scope === "swarm" ? `${one.Driver}, all nodes` : `${one.Driver}, this node`,
-    subnets: (one.IPAM?.Config ?? []).map(({ Subnet }) => Subnet ?? "").join(", "),
-    fixed: one.Ingress || OWN.has(one.Name) || !may(one.Labels?.[STACK]),
+  const [summaries, error, reload] = useFetch<NetworkSummary[]>("/networks");
+  const networks = summaries?.map((summary): Network => ({
+    id: summary.Id,
+    name: summary.Name,
+    kind: summary.Scope === "swarm" ? `${summary.Driver}, all nodes` : `${summary.Driver}, this node`,
+    subnets: (summary.IPAM?.Config ?? []).map(({ Subnet }) => Subnet ?? "").join(", "),
+    isProtected: summary.Ingress || BUILT_IN_NETWORKS.has(summary.Name) || !canManage(summary.Labels?.[STACK_LABEL]),
   }));
   return (
-    <Things<Network>
+    <ResourceList<Network>
       kind="networks"
-      one="network"
-      things={things ?? null}
-      trouble={trouble}
-      again={again}
-      loss="Nothing else is lost."
+      singular="network"
+      resources={networks ?? null}
+      error={error}
+      reload={reload}
+      removalWarning="Nothing else is lost."
       columns={[
-        { title: "Kind", width: "20%", show: "half", by: ({ kind }) => kind, cell: ({ kind }) => kind },
-        { title: "Subnets", width: "18%", show: "wide", cell: ({ subnets }) => <span class="mono">{subnets}</span> },
+        { title: "Kind", width: "20%", minViewport: "half", sortKey: ({ kind }) => kind, cell: ({ kind }) => kind },
+        {
+          title: "Subnets",
+          width: "18%",
+          minViewport: "wide",
+          cell: ({ subnets }) => <span class="mono">{subnets}</span>,
+        },
       ]}
-      create={(close) => <Create onClose={close} />}
+      renderCreateDialog={(close) => <CreateNetworkDialog onClose={close} />}
     />
   );
 }
@@ -57,7 +62,7 @@ const FLAGS = {
   encrypted: "Encrypted between nodes",
 };
 
-function Create({ onClose }: { onClose: () => void }) {
+function CreateNetworkDialog({ onClose }: { onClose: () => void }) {
   const user = session.value?.user;
   const [name, setName] = useState("");
   const [driver, setDriver] = useState("overlay");
@@ -65,21 +70,21 @@ function Create({ onClose }: { onClose: () => void }) {
   const [flags, setFlags] = useState<Partial<Record<string, boolean>>>({});
   const overlay = driver === "overlay";
   const submit = async (): Promise<void> => {
-    await send("POST", "/networks/create", {
+    await sendJson("POST", "/networks/create", {
       Name: name,
       Driver: driver,
       Attachable: overlay && flags["Attachable"],
       Internal: flags["Internal"],
       ...(subnet && { IPAM: { Config: [{ Subnet: subnet }] } }),
       ...(overlay && flags["encrypted"] && { Options: { encrypted: "" } }),
-      ...(user?.role === "deploy" && { Labels: { [STACK]: user.stacks[0] } }),
+      ...(user?.role === "deploy" && { Labels: { [STACK_LABEL]: user.stacks[0] } }),
     });
     toast(`${name} is there.`);
     onClose();
   };
   return (
     <Dialog title="Create a network" onClose={onClose}>
-      <Form action="Create" ready={Boolean(name)} submit={submit} onCancel={onClose}>
+      <Form action="Create" canSubmit={Boolean(name)} submit={submit} onCancel={onClose}>
         <label>
           Name
           <input required autoFocus value={name} onInput={(event) => setName(event.currentTarget.value.trim())} />

@@ -1,91 +1,98 @@
 import { useState } from "preact/hooks";
 import { nodeHealth } from "../health";
-import { connection, nodes, tasksOfNode } from "../live";
+import { connection, nodes, tasksByNode } from "../live";
 import type { PageProps } from "../pages";
-import { link } from "../router";
-import { can } from "../session";
+import { pageUrl } from "../router";
+import { canCall } from "../session";
 import type { Node } from "../state";
-import { Empty } from "../ui/empty";
-import { Filter, matches, sought } from "../ui/filter";
-import { Head } from "../ui/head";
-import { Reasoned } from "../ui/mark";
-import { RANK, byName } from "../ui/order";
+import { EmptyState } from "../ui/empty-state";
+import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { PageHeader } from "../ui/page-header";
+import { StatusWithReason } from "../ui/status";
+import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
-import { count, size } from "../ui/units";
-import { Detail } from "./detail";
-import { BALANCE, Rebalance } from "./rebalance";
+import { formatCount, formatBytes } from "../ui/units";
+import { NodeDetail } from "./detail";
+import { BALANCE_PATH, RebalanceDialog } from "./rebalance";
 
-const running = (node: Node): number =>
-  (tasksOfNode.value.get(node.id) ?? []).filter((task) => task.state === "running").length;
+const countRunningTasks = (node: Node): number =>
+  (tasksByNode.value.get(node.id) ?? []).filter((task) => task.state === "running").length;
 
-function List() {
+function NodeTable() {
   const rows = [...nodes.value.values()]
-    .map((node) => ({ ...node, health: nodeHealth(node), running: running(node) }))
-    .filter(({ name, address, role, health }) => matches(sought(), name, address, role, health.word, health.why))
-    .sort((a, b) => RANK[a.health.tone] - RANK[b.health.tone] || byName(a.name, b.name));
+    .map((node) => ({ ...node, health: nodeHealth(node), running: countRunningTasks(node) }))
+    .filter(({ name, address, role, health }) =>
+      matchesSearch(searchText(), name, address, role, health.label, health.reason),
+    )
+    .sort((a, b) => TONE_RANK[a.health.tone] - TONE_RANK[b.health.tone] || compareNames(a.name, b.name));
   return (
     <Table
       label="Nodes"
       rows={rows}
-      id={(node) => node.id}
+      rowKey={(node) => node.id}
       columns={[
         {
           title: "Node",
           width: "24%",
-          by: (node) => node.name,
-          cell: (node) => <a href={link("nodes", node.id)}>{node.name}</a>,
+          sortKey: (node) => node.name,
+          cell: (node) => <a href={pageUrl("nodes", node.id)}>{node.name}</a>,
         },
         {
           title: "State",
-          by: (node) => RANK[node.health.tone],
-          cell: ({ health }) => <Reasoned {...health} />,
+          sortKey: (node) => TONE_RANK[node.health.tone],
+          cell: ({ health }) => <StatusWithReason {...health} />,
         },
         {
           title: "Role",
           width: "96px",
-          show: "half",
-          by: (node) => node.role,
+          minViewport: "half",
+          sortKey: (node) => node.role,
           cell: (node) => (node.leader ? "leader" : node.role),
         },
-        { title: "Tasks", width: "72px", figure: true, by: (node) => node.running, cell: (node) => node.running },
+        { title: "Tasks", width: "72px", numeric: true, sortKey: (node) => node.running, cell: (node) => node.running },
         {
           title: "CPUs",
           width: "72px",
-          figure: true,
-          show: "wide",
-          by: (node) => node.cpus,
+          numeric: true,
+          minViewport: "wide",
+          sortKey: (node) => node.cpus,
           cell: (node) => node.cpus,
         },
         {
           title: "Memory",
           width: "90px",
-          figure: true,
-          show: "wide",
-          by: (node) => node.memory,
-          cell: (node) => size(node.memory),
+          numeric: true,
+          minViewport: "wide",
+          sortKey: (node) => node.memory,
+          cell: (node) => formatBytes(node.memory),
         },
-        { title: "Address", width: "17%", show: "wide", cell: (node) => <span class="mono">{node.address}</span> },
+        {
+          title: "Address",
+          width: "17%",
+          minViewport: "wide",
+          cell: (node) => <span class="mono">{node.address}</span>,
+        },
       ]}
     />
   );
 }
 
-export default function Nodes({ rest: [id] }: PageProps) {
+export default function Nodes({ segments: [id] }: PageProps) {
   const [balancing, setBalancing] = useState(false);
-  if (connection.value.state === "waiting") return <Head title="Nodes" />;
+  if (connection.value.state === "waiting") return <PageHeader title="Nodes" />;
   const node = id === undefined ? undefined : nodes.value.get(id);
-  if (node) return <Detail key={node.id} node={node} />;
+  if (node) return <NodeDetail key={node.id} node={node} />;
   return (
     <>
-      <Head title="Nodes" note={<span class="hint">{count(nodes.value.size, "node")}</span>}>
-        <Filter label="Search nodes" />
-        {nodes.value.size > 1 && can(`POST ${BALANCE}`) && (
+      <PageHeader title="Nodes" note={<span class="hint">{formatCount(nodes.value.size, "node")}</span>}>
+        <SearchField label="Search nodes" />
+        {nodes.value.size > 1 && canCall(`POST ${BALANCE_PATH}`) && (
           <button onClick={() => setBalancing(true)}>Rebalance</button>
         )}
-      </Head>
-      {balancing && <Rebalance onClose={() => setBalancing(false)} />}
-      {id !== undefined && <Empty title="There is no such node (any more)" />}
-      <List />
+      </PageHeader>
+      {balancing && <RebalanceDialog onClose={() => setBalancing(false)} />}
+      {id !== undefined && <EmptyState title="There is no such node (any more)" />}
+      <NodeTable />
     </>
   );
 }

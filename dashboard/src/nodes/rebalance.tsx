@@ -1,41 +1,41 @@
 import { useState } from "preact/hooks";
-import { send } from "../api";
+import { sendJson } from "../api";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
-import { useLoaded } from "../ui/load";
+import { useFetch } from "../ui/data-hooks";
 import { Table } from "../ui/table";
 import { toast } from "../ui/toast";
 
-export const BALANCE = "/shoal/v1/cluster/balance";
+export const BALANCE_PATH = "/shoal/v1/cluster/balance";
 
-interface Balance {
+interface BalancePlan {
   Always: boolean;
   UnderWay: boolean;
   Moves: { ID: string; Task: string; From: string; To: string }[];
 }
 
 /** Previews which tasks would move to new or recovered nodes, and starts the rebalance. */
-export function Rebalance({ onClose }: { onClose: () => void }) {
-  const [found, trouble] = useLoaded<Balance>(`${BALANCE}?plan=1`);
-  const [chosen, setChosen] = useState<boolean>();
-  const always = chosen ?? found?.Always ?? false;
-  const moves = found?.Moves ?? [];
+export function RebalanceDialog({ onClose }: { onClose: () => void }) {
+  const [plan, error] = useFetch<BalancePlan>(`${BALANCE_PATH}?plan=1`);
+  const [selected, setSelected] = useState<boolean>();
+  const always = selected ?? plan?.Always ?? false;
+  const moves = plan?.Moves ?? [];
   const submit = async (): Promise<void> => {
-    await send("POST", BALANCE, { Now: moves.length > 0, Always: always });
+    await sendJson("POST", BALANCE_PATH, { Now: moves.length > 0, Always: always });
     toast(moves.length ? "Tasks move, a few at a time." : "Saved.");
     onClose();
   };
   return (
     <Dialog title="Rebalance" onClose={onClose}>
-      <Form action={moves.length ? "Move them" : "Save"} ready={!!found} submit={submit} onCancel={onClose}>
-        {trouble && <p class="failed">{trouble}</p>}
-        {found?.UnderWay && <p>Tasks are moving, or are about to.</p>}
-        {found && !found.UnderWay && !moves.length && <p>All tasks are where they should be.</p>}
+      <Form action={moves.length ? "Move them" : "Save"} canSubmit={!!plan} submit={submit} onCancel={onClose}>
+        {error && <p class="error-text">{error}</p>}
+        {plan?.UnderWay && <p>Tasks are moving, or are about to.</p>}
+        {plan && !plan.UnderWay && !moves.length && <p>All tasks are where they should be.</p>}
         {moves.length > 0 && (
           <Table
             label="Tasks that would move"
             rows={moves}
-            id={({ ID }) => ID}
+            rowKey={({ ID }) => ID}
             columns={[
               { title: "Task", cell: ({ Task }) => Task },
               { title: "From", cell: ({ From }) => From },
@@ -44,7 +44,7 @@ export function Rebalance({ onClose }: { onClose: () => void }) {
           />
         )}
         <label class="inline">
-          <input type="checkbox" checked={always} onChange={(event) => setChosen(event.currentTarget.checked)} />
+          <input type="checkbox" checked={always} onChange={(event) => setSelected(event.currentTarget.checked)} />
           By itself, whenever a node has joined or come back
         </label>
       </Form>

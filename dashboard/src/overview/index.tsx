@@ -1,62 +1,62 @@
 import { computed, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { connection, health, nodes, present, services, tasksOfService } from "../live";
+import { connection, healthByService, nodes, currentTasksByService, services, tasksByService } from "../live";
 import type { PageProps } from "../pages";
-import { link } from "../router";
-import { Empty } from "../ui/empty";
-import { Head } from "../ui/head";
-import { Mark } from "../ui/mark";
-import { ShoalTip } from "../ui/shoal";
+import { pageUrl } from "../router";
+import { EmptyState } from "../ui/empty-state";
+import { PageHeader } from "../ui/page-header";
+import { Status } from "../ui/status";
+import { TaskTooltip } from "../ui/task-grid";
 import { now } from "../ui/time";
-import { count } from "../ui/units";
-import type { Address } from "../web/addresses";
-import { useAddresses } from "../web/follow";
-import { NodeBox } from "./box";
+import { formatCount } from "../ui/units";
+import type { Route } from "../domains/routes";
+import { useRoutes } from "../domains/use-routes";
+import { NodeCard } from "./node-card";
 import "./overview.css";
-import { boxes } from "./school";
-import { troubles } from "./troubles";
+import { groupTasksByNode } from "./task-groups";
+import { findProblems } from "./problems";
 
-const FIRST = 8; // problems shown until the user expands the list
+const COLLAPSED_PROBLEM_COUNT = 8; // problems shown until the user expands the list
 
-const addresses = signal<readonly Address[]>([]);
-const found = computed(() =>
-  troubles(
+const routes = signal<readonly Route[]>([]);
+const problems = computed(() =>
+  findProblems(
     nodes.value.values(),
     services.value.values(),
-    health.value,
-    tasksOfService.value,
+    healthByService.value,
+    tasksByService.value,
     now.value,
-    addresses.value,
+    routes.value,
   ),
 );
-const school = computed(() => boxes(nodes.value, services.value, present.value));
+const nodeCards = computed(() => groupTasksByNode(nodes.value, services.value, currentTasksByService.value));
 
-function Troubles() {
-  const [all, setAll] = useState(false);
-  const known = useAddresses();
-  useEffect(() => void (addresses.value = known.found ?? []), [known.found]);
-  const list = found.value;
-  const title = list.length ? `${count(list.length, "thing needs", "things need")} you` : "All is well";
+function ProblemList() {
+  const [expanded, setExpanded] = useState(false);
+  const loaded = useRoutes();
+  useEffect(() => void (routes.value = loaded.routes ?? []), [loaded.routes]);
+  const list = problems.value;
+  const title = list.length ? `${formatCount(list.length, "thing needs", "things need")} you` : "All is well";
   return (
-    <section class="overview-troubles" aria-label="What is wrong">
+    <section class="overview-problems" aria-label="What is wrong">
       <h2>
-        <Mark tone={list[0]?.tone ?? "good"} />
+        <Status tone={list[0]?.tone ?? "good"} />
         {title}
       </h2>
       <ul>
-        {(all ? list : list.slice(0, FIRST)).map((trouble) => (
-          <li key={trouble.key}>
-            <a href={trouble.href}>
-              <Mark tone={trouble.tone} />
-              <strong>{trouble.what}</strong>
-              <span class="why">{trouble.why}</span>
+        {(expanded ? list : list.slice(0, COLLAPSED_PROBLEM_COUNT)).map((problem) => (
+          <li key={problem.key}>
+            <a href={problem.href}>
+              <Status tone={problem.tone} />
+              <strong>{problem.title}</strong>
+              <span class="reason">{problem.reason}</span>
             </a>
           </li>
         ))}
       </ul>
-      {list.length > FIRST && (
-        <button class="quiet" onClick={() => setAll(!all)}>
-          {all ? "Show less" : `Show ${list.length - FIRST} more`}
+      {list.length > COLLAPSED_PROBLEM_COUNT && (
+        <button class="quiet" onClick={() => setExpanded(!expanded)}>
+          {expanded ? "Show less" : `Show ${list.length - COLLAPSED_PROBLEM_COUNT} more`}
         </button>
       )}
     </section>
@@ -64,53 +64,54 @@ function Troubles() {
 }
 
 /** Lists services that are converging. The list changes often, so it always occupies exactly one line. */
-function Changing() {
-  const busy = [...services.value.values()].filter((service) => health.value.get(service.id)?.tone === "busy");
+function ConvergingServices() {
+  const busy = [...services.value.values()].filter((service) => healthByService.value.get(service.id)?.tone === "busy");
   return (
-    <p class="overview-changing hint">
-      {busy.length ? `${count(busy.length, "service is", "services are")} changing: ` : "Nothing is changing."}
+    <p class="overview-converging hint">
+      {busy.length ? `${formatCount(busy.length, "service is", "services are")} changing: ` : "Nothing is changing."}
       {busy.slice(0, 20).map((service, index) => (
         <span key={service.id}>
           {index > 0 && ", "}
-          <a href={link("services", service.id)}>{service.name}</a>
+          <a href={pageUrl("services", service.id)}>{service.name}</a>
         </span>
       ))}
     </p>
   );
 }
 
-function Figures() {
+function ClusterCounts() {
   let running = 0;
-  for (const service of health.value.values()) running += service.running;
+  for (const service of healthByService.value.values()) running += service.running;
   return (
     <p class="hint">
-      {count(nodes.value.size, "node")}, {count(services.value.size, "service")}, {count(running, "task")} running
+      {formatCount(nodes.value.size, "node")}, {formatCount(services.value.size, "service")},{" "}
+      {formatCount(running, "task")} running
     </p>
   );
 }
 
 export default function Overview(_: PageProps) {
-  if (connection.value.state === "waiting") return <Head title="Overview" />;
-  const all = school.value;
-  const most = Math.max(...all.map((box) => box.tasks.length));
+  if (connection.value.state === "waiting") return <PageHeader title="Overview" />;
+  const cards = nodeCards.value;
+  const maxTasks = Math.max(...cards.map((card) => card.tasks.length));
   return (
     <>
-      <Head title="Overview" note={<Figures />} />
-      <Troubles />
-      <Changing />
+      <PageHeader title="Overview" note={<ClusterCounts />} />
+      <ProblemList />
+      <ConvergingServices />
       <section class="overview-nodes" aria-label="Nodes with their tasks">
-        {all.map((box) => (
-          <NodeBox key={box.node?.id ?? ""} {...box} columns={most > 80 ? 32 : most > 24 ? 16 : 12} />
+        {cards.map((card) => (
+          <NodeCard key={card.node?.id ?? ""} {...card} columns={maxTasks > 80 ? 32 : maxTasks > 24 ? 16 : 12} />
         ))}
       </section>
       {!services.value.size && (
-        <Empty title="Nothing runs yet">
-          <a class="button primary" href={link("deploy")}>
+        <EmptyState title="Nothing runs yet">
+          <a class="button primary" href={pageUrl("deploy")}>
             Deploy a compose file
           </a>
-        </Empty>
+        </EmptyState>
       )}
-      <ShoalTip />
+      <TaskTooltip />
     </>
   );
 }

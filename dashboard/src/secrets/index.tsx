@@ -1,5 +1,5 @@
-import { Files } from "../things/files";
+import { StoredFileList } from "../resources/files";
 
 export default function Secrets() {
-  return <Files kind="secrets" />;
+  return <StoredFileList kind="secrets" />;
 }

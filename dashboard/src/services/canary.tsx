@@ -1,32 +1,32 @@
-import { send } from "../api";
-import { may } from "../session";
+import { sendJson } from "../api";
+import { canManage } from "../session";
 import type { Service, Task } from "../state";
 import { Table } from "../ui/table";
-import { act } from "../ui/toast";
-import { size } from "../ui/units";
-import { cores } from "../usage/charts";
-import { useUsage } from "../usage/follow";
-import { CPU, MEMORY } from "../usage/history";
-import { type Side, sides } from "./sides";
+import { runWithToast } from "../ui/toast";
+import { formatBytes } from "../ui/units";
+import { formatCores } from "../usage/charts";
+import { useUsage } from "../usage/use-usage";
+import { CPU, MEMORY } from "../usage/buffer";
+import { type VersionGroup, compareVersions } from "./versions";
 
 const approve = (service: Service): Promise<boolean> =>
-  act(
-    () => send("POST", `/shoal/v1/cluster/services/${service.id}/approve`),
+  runWithToast(
+    () => sendJson("POST", `/shoal/v1/cluster/services/${service.id}/approve`),
     `The other tasks of ${service.name} are updated, too.`,
   );
 
 /** Shows a canary update with the metrics that the user needs to decide whether to continue it. */
 export function Canary({ service, tasks }: { service: Service; tasks: readonly Task[] }) {
   const usage = useUsage();
-  const mean = (side: Side, figure: typeof CPU | typeof MEMORY, show: (value: number) => string): string => {
-    const known = side.running.flatMap(({ id }) => usage.last("tasks", id, figure) ?? []);
-    return known.length ? show(known.reduce((sum, value) => sum + value, 0) / known.length) : "–";
+  const mean = (group: VersionGroup, metric: typeof CPU | typeof MEMORY, format: (value: number) => string): string => {
+    const values = group.running.flatMap(({ id }) => usage.latest("tasks", id, metric) ?? []);
+    return values.length ? format(values.reduce((sum, value) => sum + value, 0) / values.length) : "–";
   };
   return (
     <section aria-label="Canary">
-      <div class="section-head">
+      <div class="section-header">
         <h2>Canary</h2>
-        {may(service.stack) && (
+        {canManage(service.stack) && (
           <button class="primary" onClick={() => void approve(service)}>
             Approve
           </button>
@@ -34,15 +34,15 @@ export function Canary({ service, tasks }: { service: Service; tasks: readonly T
       </div>
       <Table
         label="Versions side by side"
-        rows={sides(service, tasks)}
-        id={({ name }) => name}
+        rows={compareVersions(service, tasks)}
+        rowKey={({ name }) => name}
         columns={[
           { title: "Version", cell: ({ name }) => name },
-          { title: "Tasks", width: "14%", figure: true, cell: ({ running }) => running.length },
-          { title: "Failed", width: "14%", figure: true, cell: ({ failed }) => failed },
-          { title: "Restarted", width: "16%", figure: true, show: "half", cell: ({ restarted }) => restarted },
-          { title: "CPU each", width: "20%", figure: true, cell: (side) => mean(side, CPU, cores) },
-          { title: "Memory each", width: "20%", figure: true, cell: (side) => mean(side, MEMORY, size) },
+          { title: "Tasks", width: "14%", numeric: true, cell: ({ running }) => running.length },
+          { title: "Failed", width: "14%", numeric: true, cell: ({ failed }) => failed },
+          { title: "Restarted", width: "16%", numeric: true, minViewport: "half", cell: ({ restarted }) => restarted },
+          { title: "CPU each", width: "20%", numeric: true, cell: (group) => mean(group, CPU, formatCores) },
+          { title: "Memory each", width: "20%", numeric: true, cell: (group) => mean(group, MEMORY, formatBytes) },
         ]}
       />
     </section>

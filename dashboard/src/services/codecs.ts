@@ -3,14 +3,14 @@
  */
 
 export interface Codec<T> {
-  show: (value: T) => string;
+  format: (value: T) => string;
   /** Parses the text. Returning undefined removes the value from the spec. */
-  read: (text: string, before: T | undefined) => T | undefined;
+  parse: (text: string, previous: T | undefined) => T | undefined;
 }
 
-export const plain: Codec<string> = { show: (value) => value, read: (text) => text || undefined };
+export const textCodec: Codec<string> = { format: (value) => value, parse: (text) => text || undefined };
 
-function number(text: string): number {
+function parseNumber(text: string): number {
   if (!/^\d+(\.\d+)?$/.test(text)) throw new Error(`${text} is no number.`);
   return Number(text);
 }
@@ -18,110 +18,111 @@ function number(text: string): number {
 export type AnyCodec = Codec<any>; // a spec path carries no type information
 
 /** Returns a codec for a number that is displayed in multiples of `unit`. */
-export const figure = (unit = 1): Codec<number> => ({
-  show: (value) => (value ? String(value / unit) : ""),
-  read: (text) => (text ? Math.round(number(text) * unit) : undefined),
+export const numberCodec = (unit = 1): Codec<number> => ({
+  format: (value) => (value ? String(value / unit) : ""),
+  parse: (text) => (text ? Math.round(parseNumber(text) * unit) : undefined),
 });
 
-const SIZES = ["", "k", "m", "g", "t"];
+const SIZE_UNITS = ["", "k", "m", "g", "t"];
 
-export const bytes: Codec<number> = {
-  show: (value) => {
+export const bytesCodec: Codec<number> = {
+  format: (value) => {
     let unit = 0;
-    while (value && value % 1024 === 0 && unit < SIZES.length - 1) [value, unit] = [value / 1024, unit + 1];
-    return value ? `${value}${SIZES[unit]!.toUpperCase()}` : "";
+    while (value && value % 1024 === 0 && unit < SIZE_UNITS.length - 1) [value, unit] = [value / 1024, unit + 1];
+    return value ? `${value}${SIZE_UNITS[unit]!.toUpperCase()}` : "";
   },
-  read: (text) => {
+  parse: (text) => {
     const [, value = "", unit = ""] = /^([\d.]+)\s*([kmgt]?)(?:i?b)?$/i.exec(text) ?? [];
     if (text && !value) throw new Error(`${text} is no size: write 512M or 2G.`);
-    return text ? Math.round(number(value) * 1024 ** SIZES.indexOf(unit.toLowerCase())) : undefined;
+    return text ? Math.round(parseNumber(value) * 1024 ** SIZE_UNITS.indexOf(unit.toLowerCase())) : undefined;
   },
 };
 
-const TIMES: [string, number][] = [
+const DURATION_UNITS: [string, number][] = [
   ["h", 3600e9],
   ["m", 60e9],
   ["s", 1e9],
   ["ms", 1e6],
 ];
 
-export const time: Codec<number> = {
-  show: (value) =>
-    TIMES.map(([unit, size]) => {
+export const durationCodec: Codec<number> = {
+  format: (value) =>
+    DURATION_UNITS.map(([unit, size]) => {
       const whole = Math.floor(value / size);
       value -= whole * size;
       return whole ? `${whole}${unit}` : "";
     }).join(""),
-  read: (text) => {
+  parse: (text) => {
     const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(h|ms|m|s)/g)];
     if (parts.map(([part]) => part).join("") !== text) throw new Error(`${text} is no time: write 30s or 1m30s.`);
-    const sum = parts.reduce((sum, [, value, unit]) => sum + Number(value) * new Map(TIMES).get(unit!)!, 0);
+    const sum = parts.reduce((sum, [, value, unit]) => sum + Number(value) * new Map(DURATION_UNITS).get(unit!)!, 0);
     return text ? sum : undefined;
   },
 };
 
-const quoted = (word: string): string => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
+const shellQuote = (word: string): string =>
+  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
 
-function split(text: string): string[] {
-  const found: string[] = [];
+function shellSplit(text: string): string[] {
+  const words: string[] = [];
   let word: string | undefined;
   let quote = "";
-  for (let at = 0; at < text.length; at++) {
-    const [char, next] = [text[at]!, text[at + 1] ?? ""];
+  for (let index = 0; index < text.length; index++) {
+    const [char, next] = [text[index]!, text[index + 1] ?? ""];
     if (char === "\\" && next && (quote ? quote === '"' && /["\\$`]/.test(next) : true)) {
       word = (word ?? "") + next;
-      at++;
+      index++;
     } else if (quote ? char === quote : /['"]/.test(char)) {
       quote = quote ? "" : char;
       word ??= "";
     } else if (!quote && /\s/.test(char)) {
-      if (word !== undefined) found.push(word);
+      if (word !== undefined) words.push(word);
       word = undefined;
     } else word = (word ?? "") + char;
   }
   if (quote) throw new Error(`The command has a ${quote} that does not end.`);
-  return word === undefined ? found : [...found, word];
+  return word === undefined ? words : [...words, word];
 }
 
 /** A command with shell quoting. */
-export const words: Codec<string[]> = {
-  show: (value) => value.map(quoted).join(" "),
-  read: (text) => (text.trim() ? split(text) : undefined),
+export const commandCodec: Codec<string[]> = {
+  format: (value) => value.map(shellQuote).join(" "),
+  parse: (text) => (text.trim() ? shellSplit(text) : undefined),
 };
 
-const BREAK = "↵"; // represents a newline within an entry
+const NEWLINE_MARKER = "↵"; // represents a newline within an entry
 
 /**
  * Returns a codec for a list with one entry per line. An entry whose line is unchanged is preserved, including fields
  * that the line does not show.
  */
-export const lines = <T>(show: (one: T) => string, read: (line: string) => T): Codec<T[]> => ({
-  show: (value) => value.map((one) => show(one).replaceAll("\n", BREAK)).join("\n"),
-  read: (text, before = []) => {
-    const left = new Map(before.map((one) => [show(one), one]));
-    const found = text.split("\n").filter((line) => line.trim());
-    const entries = found.map((line) => line.trimEnd().replaceAll(BREAK, "\n"));
-    return found.length ? entries.map((line) => left.get(line) ?? read(line)) : undefined;
+export const listCodec = <T>(format: (entry: T) => string, parse: (line: string) => T): Codec<T[]> => ({
+  format: (value) => value.map((entry) => format(entry).replaceAll("\n", NEWLINE_MARKER)).join("\n"),
+  parse: (text, previous = []) => {
+    const previousByLine = new Map(previous.map((entry) => [format(entry), entry]));
+    const lines = text.split("\n").filter((line) => line.trim());
+    const entries = lines.map((line) => line.trimEnd().replaceAll(NEWLINE_MARKER, "\n"));
+    return lines.length ? entries.map((line) => previousByLine.get(line) ?? parse(line)) : undefined;
   },
 });
 
-function assigned(line: string): string {
+function checkAssignment(line: string): string {
   if (!/^[^=\s][^=]*(=|$)/.test(line)) throw new Error(`${line} is no variable: write NAME=value.`);
   return line;
 }
 
-export const settings = lines<string>((one) => one, assigned);
+export const assignmentsCodec = listCodec<string>((entry) => entry, checkAssignment);
 
-export const labels: Codec<Record<string, string>> = {
-  show: (value) => settings.show(Object.entries(value).map(([name, text]) => `${name}=${text}`)),
-  read: (text) => {
-    const found = (settings.read(text, undefined) ?? []).map((line) => line.split(/=(.*)/s));
-    return Object.fromEntries(found.map(([name, value = ""]) => [name, value]));
+export const labelsCodec: Codec<Record<string, string>> = {
+  format: (value) => assignmentsCodec.format(Object.entries(value).map(([name, text]) => `${name}=${text}`)),
+  parse: (text) => {
+    const lines = (assignmentsCodec.parse(text, undefined) ?? []).map((line) => line.split(/=(.*)/s));
+    return Object.fromEntries(lines.map(([name, value = ""]) => [name, value]));
   },
 };
 
 /** A health check command, stored in Docker's `CMD-SHELL` form. `none` disables the image's health check. */
-export const check: Codec<string[]> = {
-  show: ([kind, ...rest]) => (kind === "NONE" ? "none" : kind === "CMD" ? words.show(rest) : rest.join(" ")),
-  read: (text) => (text ? (text === "none" ? ["NONE"] : ["CMD-SHELL", text]) : undefined),
+export const healthCheckCodec: Codec<string[]> = {
+  format: ([kind, ...rest]) => (kind === "NONE" ? "none" : kind === "CMD" ? commandCodec.format(rest) : rest.join(" ")),
+  parse: (text) => (text ? (text === "none" ? ["NONE"] : ["CMD-SHELL", text]) : undefined),
 };

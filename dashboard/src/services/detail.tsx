@@ -1,55 +1,59 @@
 import { useState } from "preact/hooks";
-import { send } from "../api";
-import { health, present, tasksOfService } from "../live";
-import { go, link } from "../router";
-import { may } from "../session";
+import { sendJson } from "../api";
+import { healthByService, currentTasksByService, tasksByService } from "../live";
+import { navigate, pageUrl } from "../router";
+import { canManage } from "../session";
 import type { Service } from "../state";
-import { ask } from "../ui/dialog";
-import { Empty } from "../ui/empty";
-import { Facts } from "../ui/facts";
-import { Head } from "../ui/head";
-import { Mark } from "../ui/mark";
+import { askConfirmation } from "../ui/dialog";
+import { EmptyState } from "../ui/empty-state";
+import { PropertyList } from "../ui/property-list";
+import { PageHeader } from "../ui/page-header";
+import { Status } from "../ui/status";
 import { Notice } from "../ui/notice";
-import { Ago, At } from "../ui/time";
-import { act } from "../ui/toast";
+import { RelativeTime, AbsoluteTime } from "../ui/time";
+import { runWithToast } from "../ui/toast";
 import { TaskCharts, WebCharts } from "../usage/charts";
-import { addressOf } from "../web/addresses";
+import { stripScheme } from "../domains/routes";
 import { Canary } from "./canary";
-import { RollBack, Scale, Update } from "./dialogs";
-import { inspect, save } from "./requests";
-import { Runs } from "./runs";
-import { Settings } from "./settings";
-import { plainImage } from "./fields";
-import { Places } from "./places";
+import { RollbackDialog, ScaleDialog, UpdateDialog } from "./dialogs";
+import { inspectService, updateService } from "./requests";
+import { JobRuns } from "./runs";
+import { ServiceSettings } from "./settings";
+import { stripDigest } from "./fields";
+import { ServiceEndpoints } from "./endpoints";
 import { Timeline } from "./timeline";
 
-const DIALOGS = { scale: Scale, update: Update, back: RollBack };
+const DIALOGS = { scale: ScaleDialog, update: UpdateDialog, back: RollbackDialog };
 
 async function restart(service: Service): Promise<void> {
   const text = "Its tasks are replaced one after another, as its update rules say.";
-  if (!(await ask({ title: `Restart ${service.name}?`, text, action: "Restart" }))) return;
-  await act(async () => {
-    const found = await inspect(service.id);
-    const template = found.Spec.TaskTemplate;
-    await save(found, { ...found.Spec, TaskTemplate: { ...template, ForceUpdate: (template.ForceUpdate ?? 0) + 1 } });
+  if (!(await askConfirmation({ title: `Restart ${service.name}?`, text, action: "Restart" }))) return;
+  await runWithToast(async () => {
+    const details = await inspectService(service.id);
+    const template = details.Spec.TaskTemplate;
+    await updateService(details, {
+      ...details.Spec,
+      TaskTemplate: { ...template, ForceUpdate: (template.ForceUpdate ?? 0) + 1 },
+    });
   }, `${service.name} restarts.`);
 }
 
 async function remove(service: Service): Promise<void> {
   const text = "All its tasks end. Volumes stay.";
-  if (!(await ask({ title: `Remove ${service.name}?`, text, action: "Remove", danger: true }))) return;
-  if (await act(() => send("DELETE", `/services/${service.id}`), `${service.name} is removed.`)) go(link("services"));
+  if (!(await askConfirmation({ title: `Remove ${service.name}?`, text, action: "Remove", danger: true }))) return;
+  if (await runWithToast(() => sendJson("DELETE", `/services/${service.id}`), `${service.name} is removed.`))
+    navigate(pageUrl("services"));
 }
 
 function Actions({ service, running }: { service: Service; running: number }) {
   const [open, setOpen] = useState<keyof typeof DIALOGS | null>(null);
   const View = open && DIALOGS[open];
   const logs = (
-    <a class="button" href={link("logs", { service: service.id })}>
+    <a class="button" href={pageUrl("logs", { service: service.id })}>
       Logs
     </a>
   );
-  if (!may(service.stack)) return logs;
+  if (!canManage(service.stack)) return logs;
   return (
     <>
       {logs}
@@ -66,14 +70,14 @@ function Actions({ service, running }: { service: Service; running: number }) {
 }
 
 /** Shows a service's web addresses and their request metrics. */
-function People({ urls, service }: { urls: readonly string[]; service: string }) {
+function DomainsSection({ urls, service }: { urls: readonly string[]; service: string }) {
   return (
     <section aria-label="Web addresses">
-      <div class="section-head">
+      <div class="section-header">
         <h2>Web addresses</h2>
-        <p class="services-addresses">
-          {urls.map(addressOf).map((address) => (
-            <a key={address} href={link("web", address)}>
+        <p class="services-domains">
+          {urls.map(stripScheme).map((address) => (
+            <a key={address} href={pageUrl("web", address)}>
               {address}
             </a>
           ))}
@@ -84,42 +88,42 @@ function People({ urls, service }: { urls: readonly string[]; service: string })
   );
 }
 
-export function Detail({ service }: { service: Service }) {
-  const state = health.value.get(service.id)!;
-  const tasks = tasksOfService.value.get(service.id) ?? [];
+export function ServiceDetail({ service }: { service: Service }) {
+  const state = healthByService.value.get(service.id)!;
+  const tasks = tasksByService.value.get(service.id) ?? [];
   return (
     <>
-      <Head
+      <PageHeader
         title={service.name}
-        above={[{ title: "Services", href: link("services") }]}
+        breadcrumbs={[{ title: "Services", href: pageUrl("services") }]}
         note={
-          <Mark tone={state.tone}>
-            {state.word}, {state.running} of {state.wanted}
-          </Mark>
+          <Status tone={state.tone}>
+            {state.label}, {state.running} of {state.desired}
+          </Status>
         }
       >
         <Actions service={service} running={state.running} />
-      </Head>
-      {state.why && <Notice tone={state.tone}>{state.why}</Notice>}
-      <Facts
-        of={[
-          ["Image", <span class="mono">{plainImage(service.image)}</span>],
-          ["Stack", service.stack && <a href={link("stacks", service.stack)}>{service.stack}</a>],
-          ["Reached at", !!(service.urls?.length || service.ports.length) && <Places of={service} />],
+      </PageHeader>
+      {state.reason && <Notice tone={state.tone}>{state.reason}</Notice>}
+      <PropertyList
+        items={[
+          ["Image", <span class="mono">{stripDigest(service.image)}</span>],
+          ["Stack", service.stack && <a href={pageUrl("stacks", service.stack)}>{service.stack}</a>],
+          ["Reached at", !!(service.urls?.length || service.ports.length) && <ServiceEndpoints service={service} />],
           ["Mode", service.mode],
           ["Follows the load", service.follows],
-          ["Next run", !!service.next && !service.stopped && <At time={service.next} />],
-          ["Updated", <Ago at={service.updated} />],
-          ["Created", <Ago at={service.created} />],
-          ["Last update", service.update?.message !== state.why && service.update?.message],
+          ["Next run", !!service.next && !service.stopped && <AbsoluteTime time={service.next} />],
+          ["Updated", <RelativeTime at={service.updated} />],
+          ["Created", <RelativeTime at={service.created} />],
+          ["Last update", service.update?.message !== state.reason && service.update?.message],
         ]}
       />
-      <TaskCharts tasks={(present.value.get(service.id) ?? []).map((task) => task.id)} />
+      <TaskCharts tasks={(currentTasksByService.value.get(service.id) ?? []).map((task) => task.id)} />
       {service.trial && <Canary service={service} tasks={tasks} />}
-      {service.mode.endsWith("job") && <Runs service={service} />}
-      {!!service.urls?.length && <People urls={service.urls} service={service.name} />}
-      {tasks.length ? <Timeline tasks={tasks} /> : <Empty title="It has no tasks" />}
-      <Settings service={service} />
+      {service.mode.endsWith("job") && <JobRuns service={service} />}
+      {!!service.urls?.length && <DomainsSection urls={service.urls} service={service.name} />}
+      {tasks.length ? <Timeline tasks={tasks} /> : <EmptyState title="It has no tasks" />}
+      <ServiceSettings service={service} />
     </>
   );
 }

@@ -3,11 +3,11 @@ import type { Service } from "../state";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { toast } from "../ui/toast";
-import { count } from "../ui/units";
-import { edited, fields } from "./fields";
-import { useKnown } from "./known";
-import { Planned, isGood, usePlan } from "./plan";
-import { type Inspected, inspect, save } from "./requests";
+import { formatCount } from "../ui/units";
+import { applyEdits, settingFields } from "./fields";
+import { useServiceDetails } from "./use-service-details";
+import { UpdatePreview, canSubmit, useUpdatePlan } from "./plan";
+import { type ServiceDetails, inspectService, updateService } from "./requests";
 import { UpdateForm } from "./update";
 
 interface Props {
@@ -16,22 +16,25 @@ interface Props {
   onClose: () => void;
 }
 
-const NOBODY = { networks: new Map(), secrets: new Map(), configs: new Map() };
+const NO_NAMES = { networks: new Map(), secrets: new Map(), configs: new Map() };
 
-export function Scale({ service, running, onClose }: Props) {
-  const [wanted, setWanted] = useState(service.wanted ?? 1);
+export function ScaleDialog({ service, running, onClose }: Props) {
+  const [replicas, setReplicas] = useState(service.wanted ?? 1);
   const submit = async (): Promise<void> => {
-    const found = await inspect(service.id);
-    const number = fields(NOBODY).filter(({ title }) => title === "Tasks");
-    await save(found, edited(found.Spec, number, { [number[0]!.path]: String(wanted) }));
-    toast(`${service.name} is to run ${count(wanted, "task")}.`);
+    const details = await inspectService(service.id);
+    const replicaFields = settingFields(NO_NAMES).filter(({ title }) => title === "Tasks");
+    await updateService(
+      details,
+      applyEdits(details.Spec, replicaFields, { [replicaFields[0]!.path]: String(replicas) }),
+    );
+    toast(`${service.name} is to run ${formatCount(replicas, "task")}.`);
     onClose();
   };
   return (
     <Dialog title={`Scale ${service.name}`} onClose={onClose}>
       <Form
-        action={`Run ${count(wanted, "task")}`}
-        ready={wanted !== service.wanted}
+        action={`Run ${formatCount(replicas, "task")}`}
+        canSubmit={replicas !== service.wanted}
         submit={submit}
         onCancel={onClose}
       >
@@ -43,53 +46,61 @@ export function Scale({ service, running, onClose }: Props) {
             step="1"
             required
             autoFocus
-            value={wanted}
-            onInput={(event) => setWanted(event.currentTarget.valueAsNumber || 0)}
+            value={replicas}
+            onInput={(event) => setReplicas(event.currentTarget.valueAsNumber || 0)}
           />
         </label>
-        <p class="hint">{count(running, "task")} running now.</p>
+        <p class="hint">{formatCount(running, "task")} running now.</p>
       </Form>
     </Dialog>
   );
 }
 
-export function Update({ service, onClose }: Props) {
-  const known = useKnown(service.id);
+export function UpdateDialog({ service, onClose }: Props) {
+  const loaded = useServiceDetails(service.id);
   return (
     <Dialog wide title={`Update ${service.name}`} onClose={onClose}>
-      {typeof known === "string" ? (
-        <p class="failed">{known}</p>
+      {typeof loaded === "string" ? (
+        <p class="error-text">{loaded}</p>
       ) : (
-        known && <UpdateForm known={known} service={service} onClose={onClose} />
+        loaded && <UpdateForm loaded={loaded} service={service} onClose={onClose} />
       )}
     </Dialog>
   );
 }
 
-export function RollBack({ service, onClose }: Props) {
-  const known = useKnown(service.id);
+export function RollbackDialog({ service, onClose }: Props) {
+  const loaded = useServiceDetails(service.id);
   return (
     <Dialog wide title={`Roll back ${service.name}`} onClose={onClose}>
-      {typeof known === "string" ? (
-        <p class="failed">{known}</p>
+      {typeof loaded === "string" ? (
+        <p class="error-text">{loaded}</p>
       ) : (
-        known && <Back found={known.found} service={service} onClose={onClose} />
+        loaded && <RollbackForm details={loaded.details} service={service} onClose={onClose} />
       )}
     </Dialog>
   );
 }
 
-function Back({ found, service, onClose }: { found: Inspected; service: Service; onClose: () => void }) {
-  const plan = usePlan(found, found.PreviousSpec ? found.Spec : null, "?rollback=previous");
+function RollbackForm({
+  details,
+  service,
+  onClose,
+}: {
+  details: ServiceDetails;
+  service: Service;
+  onClose: () => void;
+}) {
+  const plan = useUpdatePlan(details, details.PreviousSpec ? details.Spec : null, "?rollback=previous");
   const submit = async (): Promise<void> => {
-    await save(found, found.Spec, "&rollback=previous");
+    await updateService(details, details.Spec, "&rollback=previous");
     toast(`${service.name} goes back to what it was.`);
     onClose();
   };
   return (
-    <Form action="Roll back" ready={isGood(plan)} submit={submit} onCancel={onClose}>
-      {found.PreviousSpec ? (
-        <Planned plan={plan} />
+    <Form action="Roll back" canSubmit={canSubmit(plan)} submit={submit} onCancel={onClose}>
+      {details.PreviousSpec ? (
+        <UpdatePreview plan={plan} />
       ) : (
         <p>It has not been updated yet, so there is nothing to go back to.</p>
       )}

@@ -1,18 +1,18 @@
 /** Pure codecs for the lists in a service spec, one entry per line, in the syntax of `docker` and compose files. */
 
 /** Maps object IDs to names. */
-export interface Names {
+export interface ObjectNames {
   networks: ReadonlyMap<string, string>;
   secrets: ReadonlyMap<string, string>;
   configs: ReadonlyMap<string, string>;
 }
 
-type Entry<T> = [show: (one: T) => string, read: (line: string) => T];
+type EntryCodec<T> = [show: (nullable: T) => string, read: (line: string) => T];
 
-function idOf(names: ReadonlyMap<string, string>, wanted: string, kind: string): string {
-  const found = [...names].find(([, name]) => name === wanted);
-  if (!found) throw new Error(`There is no ${kind} ${wanted}.`);
-  return found[0];
+function idByName(names: ReadonlyMap<string, string>, targetName: string, kind: string): string {
+  const match = [...names].find(([, name]) => name === targetName);
+  if (!match) throw new Error(`There is no ${kind} ${targetName}.`);
+  return match[0];
 }
 
 interface Mount {
@@ -22,12 +22,12 @@ interface Mount {
   ReadOnly?: boolean;
 }
 
-export const mount = {
-  show: ({ Type = "volume", Source, Target, ReadOnly }: Mount): string => {
+export const mountEntry = {
+  format: ({ Type = "volume", Source, Target, ReadOnly }: Mount): string => {
     const kind = Type === "volume" || Type === "bind" ? [] : [Type];
     return [...kind, ...(Source ? [Source] : []), Target, ...(ReadOnly ? ["ro"] : [])].join(":");
   },
-  read: (line: string): Mount => {
+  parse: (line: string): Mount => {
     const [, tmpfs, source, target, mode] = /^(tmpfs:)?(?:([^:]+):)?(\/[^:]*)(?::(ro|rw))?$/.exec(line) ?? [];
     if (!target || (tmpfs && source))
       throw new Error(`${line} is no volume: write NAME:/FOLDER or /FOLDER/OF/NODE:/FOLDER.`);
@@ -43,46 +43,50 @@ interface Port {
   PublishMode?: string;
 }
 
-export const port = {
-  show: ({ Protocol = "tcp", TargetPort, PublishedPort, PublishMode }: Port): string =>
+export const portEntry = {
+  format: ({ Protocol = "tcp", TargetPort, PublishedPort, PublishMode }: Port): string =>
     `${PublishedPort ? `${PublishedPort}:` : ""}${TargetPort}/${Protocol}${PublishMode === "host" ? " host" : ""}`,
-  read: (line: string): Port => {
+  parse: (line: string): Port => {
     const [, published, target, protocol = "tcp", host] =
       /^(?:(\d+):)?(\d+)(?:\/(tcp|udp|sctp))?( host)?$/.exec(line) ?? [];
     if (!target) throw new Error(`${line} is no port: write PUBLISHED:CONTAINER, as 80:8080 or 53:53/udp.`);
-    const found = { Protocol: protocol, TargetPort: Number(target), PublishMode: host ? "host" : "ingress" };
-    return published ? { ...found, PublishedPort: Number(published) } : found;
+    const result = { Protocol: protocol, TargetPort: Number(target), PublishMode: host ? "host" : "ingress" };
+    return published ? { ...result, PublishedPort: Number(published) } : result;
   },
 };
 
-export const network = ({ networks }: Names): Entry<{ Target: string }> => [
+export const networkEntry = ({ networks }: ObjectNames): EntryCodec<{ Target: string }> => [
   ({ Target }) => networks.get(Target) ?? Target,
-  (line) => ({ Target: idOf(networks, line, "network") }),
+  (line) => ({ Target: idByName(networks, line, "network") }),
 ];
 
-interface File {
+interface FileTarget {
   Name: string;
   UID: string;
   GID: string;
   Mode: number;
 }
 
-const file = (Name: string): File => ({ Name, UID: "0", GID: "0", Mode: 0o444 });
-const both = (name: string, place: string | undefined, usual: string): string =>
-  place === undefined || place === usual ? name : `${name}:${place}`;
+const fileTarget = (Name: string): FileTarget => ({ Name, UID: "0", GID: "0", Mode: 0o444 });
+const formatReference = (name: string, target: string | undefined, defaultTarget: string): string =>
+  target === undefined || target === defaultTarget ? name : `${name}:${target}`;
 
-export const secret = ({ secrets }: Names): Entry<{ SecretID: string; SecretName: string; File?: File }> => [
-  ({ SecretName, File }) => both(SecretName, File?.Name, SecretName),
+export const secretEntry = ({
+  secrets,
+}: ObjectNames): EntryCodec<{ SecretID: string; SecretName: string; File?: FileTarget }> => [
+  ({ SecretName, File }) => formatReference(SecretName, File?.Name, SecretName),
   (line) => {
-    const [name = "", place = name] = line.split(/:(.*)/);
-    return { SecretID: idOf(secrets, name, "secret"), SecretName: name, File: file(place) };
+    const [name = "", target = name] = line.split(/:(.*)/);
+    return { SecretID: idByName(secrets, name, "secret"), SecretName: name, File: fileTarget(target) };
   },
 ];
 
-export const config = ({ configs }: Names): Entry<{ ConfigID: string; ConfigName: string; File?: File }> => [
-  ({ ConfigName, File }) => both(ConfigName, File?.Name, `/${ConfigName}`),
+export const configEntry = ({
+  configs,
+}: ObjectNames): EntryCodec<{ ConfigID: string; ConfigName: string; File?: FileTarget }> => [
+  ({ ConfigName, File }) => formatReference(ConfigName, File?.Name, `/${ConfigName}`),
   (line) => {
-    const [name = "", place = `/${name}`] = line.split(/:(.*)/);
-    return { ConfigID: idOf(configs, name, "config"), ConfigName: name, File: file(place) };
+    const [name = "", target = `/${name}`] = line.split(/:(.*)/);
+    return { ConfigID: idByName(configs, name, "config"), ConfigName: name, File: fileTarget(target) };
   },
 ];

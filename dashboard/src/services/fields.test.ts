@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
-import { bytes, check, time, words } from "./codecs";
-import { type Spec, edited, fields, others, written } from "./fields";
+import { bytesCodec, healthCheckCodec, durationCodec, commandCodec } from "./codecs";
+import { type ServiceSpec, applyEdits, settingFields, uncoveredSettings, formatSetting } from "./fields";
 
 const DIGEST = `@sha256:${"0".repeat(64)}`;
 const names = { networks: new Map([["n1", "back"]]), secrets: new Map([["s1", "password"]]), configs: new Map() };
-const all = fields(names);
-const spec: Spec = {
+const allFields = settingFields(names);
+const spec: ServiceSpec = {
   Name: "web",
   Mode: { Replicated: { Replicas: 2 } },
   TaskTemplate: {
@@ -21,16 +21,16 @@ const spec: Spec = {
   },
   EndpointSpec: { Ports: [{ Protocol: "tcp", TargetPort: 80, PublishedPort: 8080, PublishMode: "ingress" }] },
 };
-const path = (title: string): string => all.find((field) => field.title === title)!.path;
+const path = (title: string): string => allFields.find((field) => field.title === title)!.path;
 const text = (title: string): string =>
-  written(
-    all.find((field) => field.title === title)!,
+  formatSetting(
+    allFields.find((field) => field.title === title)!,
     spec,
   );
-const edit = (texts: Record<string, string>): Spec =>
-  edited(spec, all, Object.fromEntries(Object.entries(texts).map(([title, value]) => [path(title), value])));
+const edit = (texts: Record<string, string>): ServiceSpec =>
+  applyEdits(spec, allFields, Object.fromEntries(Object.entries(texts).map(([title, value]) => [path(title), value])));
 
-test("settings are read as users write them", () => {
+test("settings are formatted in command-line syntax", () => {
   expect(["Image", "Tasks", "Volumes", "Secrets", "Ports", "Networks"].map(text)).toEqual([
     "nginx:1",
     "2",
@@ -39,14 +39,16 @@ test("settings are read as users write them", () => {
     "8080:80/tcp",
     "back",
   ]);
-  expect(others(spec, all)).toEqual([["Ulimits", '[{"Name":"nofile","Soft":5}]']]);
+  expect(uncoveredSettings(spec, allFields)).toEqual([["Ulimits", '[{"Name":"nofile","Soft":5}]']]);
 });
 
-test("texts that are as they were leave the specification as it is", () => {
-  expect(edited(spec, all, Object.fromEntries(all.map((field) => [field.path, written(field, spec)])))).toBe(spec);
+test("unchanged text leaves the spec unchanged", () => {
+  expect(
+    applyEdits(spec, allFields, Object.fromEntries(allFields.map((field) => [field.path, formatSetting(field, spec)]))),
+  ).toBe(spec);
 });
 
-test("an edit changes what was edited, and entries keep what the page does not show", () => {
+test("an edit preserves other settings and hidden fields of list entries", () => {
   const after = edit({
     Image: "nginx:2",
     Environment: `${text("Environment")}\nNEW=1`,
@@ -77,19 +79,23 @@ test.each([
   ["Memory at most", "much"],
   ["Every", "soon"],
   ["Command", "it's"],
-])("%s: what cannot be read is named", (title, wrong) => {
-  expect(() => edit({ [title]: wrong })).toThrow(/write|no number|There is no|does not end/);
+])("%s: invalid input is rejected", (title, invalid) => {
+  expect(() => edit({ [title]: invalid })).toThrow(/write|no number|There is no|does not end/);
 });
 
-test("what is written comes back as it was", () => {
+test("codecs round-trip their values", () => {
   const command = ["a b", "", "it's", '"x"', "\\n", "$A", "--x=1", "two\nlines"];
-  expect(words.read(words.show(command), undefined)).toEqual(command);
-  expect(words.read('a "b \\" c"\'d\' e\\ f', undefined)).toEqual(["a", 'b " cd', "e f"]);
-  expect([bytes.show(512 << 20), bytes.read("1.5 GiB", 0), bytes.read("512M", 0)]).toEqual([
+  expect(commandCodec.parse(commandCodec.format(command), undefined)).toEqual(command);
+  expect(commandCodec.parse('a "b \\" c"\'d\' e\\ f', undefined)).toEqual(["a", 'b " cd', "e f"]);
+  expect([bytesCodec.format(512 << 20), bytesCodec.parse("1.5 GiB", 0), bytesCodec.parse("512M", 0)]).toEqual([
     "512M",
     1.5 * 2 ** 30,
     512 << 20,
   ]);
-  expect([time.show(90e9), time.read("1m30s", 0), time.read("500ms", 0)]).toEqual(["1m30s", 90e9, 5e8]);
-  expect(check.show(["CMD", "curl", "a b"])).toBe("curl 'a b'");
+  expect([durationCodec.format(90e9), durationCodec.parse("1m30s", 0), durationCodec.parse("500ms", 0)]).toEqual([
+    "1m30s",
+    90e9,
+    5e8,
+  ]);
+  expect(healthCheckCodec.format(["CMD", "curl", "a b"])).toBe("curl 'a b'");
 });

@@ -2,11 +2,23 @@
  * Defines the editable service settings, each with its spec path and codec. Editing preserves the rest of the spec. All
  * functions are pure.
  */
-import { type AnyCodec, type Codec, bytes, check, figure, labels, lines, plain, settings, time, words } from "./codecs";
-import { type Names, config, mount, network, port, secret } from "./entries";
+import {
+  type AnyCodec,
+  type Codec,
+  bytesCodec,
+  healthCheckCodec,
+  numberCodec,
+  labelsCodec,
+  listCodec,
+  textCodec,
+  assignmentsCodec,
+  durationCodec,
+  commandCodec,
+} from "./codecs";
+import { type ObjectNames, configEntry, mountEntry, networkEntry, portEntry, secretEntry } from "./entries";
 
 /** The part of the service spec that the dashboard uses. */
-export interface Spec {
+export interface ServiceSpec {
   Name: string;
   TaskTemplate: {
     ForceUpdate?: number;
@@ -17,7 +29,7 @@ export interface Spec {
   [key: string]: unknown;
 }
 
-export interface Field {
+export interface SettingField {
   group: string;
   title: string;
   path: string;
@@ -27,126 +39,155 @@ export interface Field {
   /** The allowed values. "" selects the default. */
   choices?: readonly string[];
   /** Whether the value can span several lines. */
-  long?: boolean;
+  multiline?: boolean;
 }
 
-const [CONTAINER, TASK] = ["TaskTemplate.ContainerSpec", "TaskTemplate"];
-const HEALTH = `${CONTAINER}.Healthcheck`;
+const [CONTAINER_PATH, TASK_PATH] = ["TaskTemplate.ContainerSpec", "TaskTemplate"];
+const HEALTH_PATH = `${CONTAINER_PATH}.Healthcheck`;
 
 /** Strips the pinned digest from an image reference. */
-export const plainImage = (image: string): string => image.replace(/@sha256:[0-9a-f]{64}$/, "");
+export const stripDigest = (image: string): string => image.replace(/@sha256:[0-9a-f]{64}$/, "");
 
-const image: Codec<string> = { ...plain, show: plainImage };
+const imageCodec: Codec<string> = { ...textCodec, format: stripDigest };
 
 /** Returns all editable fields. `names` resolves the object IDs in the spec. */
-export function fields(names: Names): Field[] {
-  const of = (group: string, all: [string, string, AnyCodec, Partial<Field>?][]): Field[] =>
-    all.map(([title, path, codec, more]) => ({ group, title, path, codec, ...more }));
-  const long = { long: true };
+export function settingFields(names: ObjectNames): SettingField[] {
+  const inGroup = (group: string, rows: [string, string, AnyCodec, Partial<SettingField>?][]): SettingField[] =>
+    rows.map(([title, path, codec, options]) => ({ group, title, path, codec, ...options }));
+  const multiline = { multiline: true };
   return [
-    ...of("Program", [
-      ["Image", `${CONTAINER}.Image`, image],
-      ["Tasks", "Mode.Replicated.Replicas", { ...figure(), show: String }],
-      ["Command", `${CONTAINER}.Args`, words, { ...long, example: "serve --port 8080" }],
-      ["Entrypoint", `${CONTAINER}.Command`, words, { ...long, example: "the image's" }],
-      ["Environment", `${CONTAINER}.Env`, settings, { ...long, example: "NAME=value" }],
-      ["User", `${CONTAINER}.User`, plain, { example: "the image's" }],
-      ["Working folder", `${CONTAINER}.Dir`, plain, { example: "the image's" }],
+    ...inGroup("Program", [
+      ["Image", `${CONTAINER_PATH}.Image`, imageCodec],
+      ["Tasks", "Mode.Replicated.Replicas", { ...numberCodec(), format: String }],
+      ["Command", `${CONTAINER_PATH}.Args`, commandCodec, { ...multiline, example: "serve --port 8080" }],
+      ["Entrypoint", `${CONTAINER_PATH}.Command`, commandCodec, { ...multiline, example: "the image's" }],
+      ["Environment", `${CONTAINER_PATH}.Env`, assignmentsCodec, { ...multiline, example: "NAME=value" }],
+      ["User", `${CONTAINER_PATH}.User`, textCodec, { example: "the image's" }],
+      ["Working folder", `${CONTAINER_PATH}.Dir`, textCodec, { example: "the image's" }],
     ]),
-    ...of("Files", [
-      ["Volumes", `${CONTAINER}.Mounts`, lines(mount.show, mount.read), { ...long, example: "data:/var/lib/data" }],
-      ["Secrets", `${CONTAINER}.Secrets`, lines(...secret(names)), { ...long, example: "password" }],
-      ["Configs", `${CONTAINER}.Configs`, lines(...config(names)), { ...long, example: "app.conf:/etc/app.conf" }],
+    ...inGroup("Files", [
+      [
+        "Volumes",
+        `${CONTAINER_PATH}.Mounts`,
+        listCodec(mountEntry.format, mountEntry.parse),
+        { ...multiline, example: "data:/var/lib/data" },
+      ],
+      ["Secrets", `${CONTAINER_PATH}.Secrets`, listCodec(...secretEntry(names)), { ...multiline, example: "password" }],
+      [
+        "Configs",
+        `${CONTAINER_PATH}.Configs`,
+        listCodec(...configEntry(names)),
+        { ...multiline, example: "app.conf:/etc/app.conf" },
+      ],
     ]),
-    ...of("Network", [
-      ["Ports", "EndpointSpec.Ports", lines(port.show, port.read), { ...long, example: "80:8080/tcp" }],
-      ["Networks", `${TASK}.Networks`, lines(...network(names)), { ...long, example: "a network's name" }],
+    ...inGroup("Network", [
+      [
+        "Ports",
+        "EndpointSpec.Ports",
+        listCodec(portEntry.format, portEntry.parse),
+        { ...multiline, example: "80:8080/tcp" },
+      ],
+      [
+        "Networks",
+        `${TASK_PATH}.Networks`,
+        listCodec(...networkEntry(names)),
+        { ...multiline, example: "a network's name" },
+      ],
     ]),
-    ...of("Limits", [
-      ["Cores at most", `${TASK}.Resources.Limits.NanoCPUs`, figure(1e9), { example: "0.5" }],
-      ["Memory at most", `${TASK}.Resources.Limits.MemoryBytes`, bytes, { example: "512M" }],
-      ["Cores reserved", `${TASK}.Resources.Reservations.NanoCPUs`, figure(1e9), { example: "0.1" }],
-      ["Memory reserved", `${TASK}.Resources.Reservations.MemoryBytes`, bytes, { example: "128M" }],
+    ...inGroup("Limits", [
+      ["Cores at most", `${TASK_PATH}.Resources.Limits.NanoCPUs`, numberCodec(1e9), { example: "0.5" }],
+      ["Memory at most", `${TASK_PATH}.Resources.Limits.MemoryBytes`, bytesCodec, { example: "512M" }],
+      ["Cores reserved", `${TASK_PATH}.Resources.Reservations.NanoCPUs`, numberCodec(1e9), { example: "0.1" }],
+      ["Memory reserved", `${TASK_PATH}.Resources.Reservations.MemoryBytes`, bytesCodec, { example: "128M" }],
     ]),
-    ...of("Health check", [
-      ["Health command", `${HEALTH}.Test`, check, { example: "curl -f http://localhost/" }],
-      ["Every", `${HEALTH}.Interval`, time, { example: "30s" }],
-      ["Fails after", `${HEALTH}.Timeout`, time, { example: "30s" }],
-      ["Failures in a row", `${HEALTH}.Retries`, figure(), { example: "3" }],
-      ["Time to start", `${HEALTH}.StartPeriod`, time, { example: "0s" }],
+    ...inGroup("Health check", [
+      ["Health command", `${HEALTH_PATH}.Test`, healthCheckCodec, { example: "curl -f http://localhost/" }],
+      ["Every", `${HEALTH_PATH}.Interval`, durationCodec, { example: "30s" }],
+      ["Fails after", `${HEALTH_PATH}.Timeout`, durationCodec, { example: "30s" }],
+      ["Failures in a row", `${HEALTH_PATH}.Retries`, numberCodec(), { example: "3" }],
+      ["Time to start", `${HEALTH_PATH}.StartPeriod`, durationCodec, { example: "0s" }],
     ]),
-    ...of("Nodes", [
+    ...inGroup("Nodes", [
       [
         "Constraints",
-        `${TASK}.Placement.Constraints`,
-        lines<string>(String, String),
-        { ...long, example: "node.labels.disk == ssd" },
+        `${TASK_PATH}.Placement.Constraints`,
+        listCodec<string>(String, String),
+        { ...multiline, example: "node.labels.disk == ssd" },
       ],
-      ["Tasks on one node at most", `${TASK}.Placement.MaxReplicas`, figure(), { example: "any number" }],
+      ["Tasks on one node at most", `${TASK_PATH}.Placement.MaxReplicas`, numberCodec(), { example: "any number" }],
     ]),
-    ...of("Restarts and updates", [
-      ["Restart", `${TASK}.RestartPolicy.Condition`, plain, { choices: ["", "any", "on-failure", "none"] }],
-      ["Pause before a restart", `${TASK}.RestartPolicy.Delay`, time, { example: "5s" }],
-      ["Updated at a time", "UpdateConfig.Parallelism", figure(), { example: "all" }],
-      ["Updated first", "Canary.Tasks", figure(), { example: "none: all follow at once" }],
-      ["The others follow after", "Canary.Quiet", time, { example: "approval" }],
-      ["Pause between updates", "UpdateConfig.Delay", time, { example: "0s" }],
-      ["Order of an update", "UpdateConfig.Order", plain, { choices: ["", "stop-first", "start-first"] }],
-      ["If an update fails", "UpdateConfig.FailureAction", plain, { choices: ["", "pause", "continue", "rollback"] }],
+    ...inGroup("Restarts and updates", [
+      ["Restart", `${TASK_PATH}.RestartPolicy.Condition`, textCodec, { choices: ["", "any", "on-failure", "none"] }],
+      ["Pause before a restart", `${TASK_PATH}.RestartPolicy.Delay`, durationCodec, { example: "5s" }],
+      ["Updated at a time", "UpdateConfig.Parallelism", numberCodec(), { example: "all" }],
+      ["Updated first", "Canary.Tasks", numberCodec(), { example: "none: all follow at once" }],
+      ["The others follow after", "Canary.Quiet", durationCodec, { example: "approval" }],
+      ["Pause between updates", "UpdateConfig.Delay", durationCodec, { example: "0s" }],
+      ["Order of an update", "UpdateConfig.Order", textCodec, { choices: ["", "stop-first", "start-first"] }],
+      [
+        "If an update fails",
+        "UpdateConfig.FailureAction",
+        textCodec,
+        { choices: ["", "pause", "continue", "rollback"] },
+      ],
     ]),
-    ...of("Labels", [
-      ["Labels", "Labels", labels, { ...long, example: "name=value" }],
-      ["Labels of containers", `${CONTAINER}.Labels`, labels, { ...long, example: "name=value" }],
+    ...inGroup("Labels", [
+      ["Labels", "Labels", labelsCodec, { ...multiline, example: "name=value" }],
+      ["Labels of containers", `${CONTAINER_PATH}.Labels`, labelsCodec, { ...multiline, example: "name=value" }],
     ]),
   ];
 }
 
 type Tree = Record<string, unknown>;
 
-function at(spec: Tree, path: string): unknown {
-  return path.split(".").reduce<unknown>((found, name) => (found as Tree | undefined)?.[name], spec);
+function getPath(spec: Tree, path: string): unknown {
+  return path.split(".").reduce<unknown>((node, name) => (node as Tree | undefined)?.[name], spec);
 }
 
-function put(spec: Tree, [name = "", ...rest]: string[], value: unknown): Tree {
-  const { [name]: before, ...others } = spec;
-  const after = rest.length ? put((before ?? {}) as Tree, rest, value) : value;
-  return after === undefined ? others : { ...others, [name]: after };
+function setPath(spec: Tree, [name = "", ...rest]: string[], value: unknown): Tree {
+  const { [name]: before, ...siblings } = spec;
+  const after = rest.length ? setPath((before ?? {}) as Tree, rest, value) : value;
+  return after === undefined ? siblings : { ...siblings, [name]: after };
 }
 
 /** Returns a setting as text, or "" if it is unset. */
-export function written({ path, codec }: Field, spec: Spec): string {
-  const value = at(spec, path);
-  return value === undefined || value === null ? "" : codec.show(value);
+export function formatSetting({ path, codec }: SettingField, spec: ServiceSpec): string {
+  const value = getPath(spec, path);
+  return value === undefined || value === null ? "" : codec.format(value);
 }
 
 /** Returns whether a field applies to the service's mode. Only replicated services have a replica count. */
-export const applies = ({ path }: Field, spec: Spec): boolean =>
-  !path.startsWith("Mode.") || at(spec, path.replace(/\.\w+$/, "")) !== undefined;
+export const appliesToMode = ({ path }: SettingField, spec: ServiceSpec): boolean =>
+  !path.startsWith("Mode.") || getPath(spec, path.replace(/\.\w+$/, "")) !== undefined;
 
 /** Returns a copy of `spec` with the settings whose text has changed. */
-export function edited(spec: Spec, all: readonly Field[], texts: Readonly<Record<string, string>>): Spec {
-  return all.reduce<Spec>((found, field) => {
+export function applyEdits(
+  spec: ServiceSpec,
+  fields: readonly SettingField[],
+  texts: Readonly<Record<string, string>>,
+): ServiceSpec {
+  return fields.reduce<ServiceSpec>((updated, field) => {
     const text = texts[field.path];
-    if (text === undefined || text === written(field, spec)) return found;
-    const value = field.codec.read(text.trim(), at(spec, field.path));
-    return put(found, field.path.split("."), value) as Spec;
+    if (text === undefined || text === formatSetting(field, spec)) return updated;
+    const value = field.codec.parse(text.trim(), getPath(spec, field.path));
+    return setPath(updated, field.path.split("."), value) as ServiceSpec;
   }, spec);
 }
 
-/** Returns the paths and values in `spec` that no field in `all` covers. */
-export function others(spec: Spec, all: readonly Field[]): [string, string][] {
-  const known = new Set(["Name", `${TASK}.ForceUpdate`, ...all.map(({ path }) => path)]);
-  const found: [string, string][] = [];
-  const look = (value: unknown, path: string): void => {
-    if (known.has(path) || value === null || value === "" || value === 0 || value === false) return;
+/** Returns the paths and values in `spec` that no field in `fields` covers. */
+export function uncoveredSettings(spec: ServiceSpec, fields: readonly SettingField[]): [string, string][] {
+  const covered = new Set(["Name", `${TASK_PATH}.ForceUpdate`, ...fields.map(({ path }) => path)]);
+  const result: [string, string][] = [];
+  const visit = (value: unknown, path: string): void => {
+    if (covered.has(path) || value === null || value === "" || value === 0 || value === false) return;
     if (typeof value === "object" && !Array.isArray(value))
-      for (const [name, inner] of Object.entries(value as Tree)) look(inner, path ? `${path}.${name}` : name);
+      for (const [name, inner] of Object.entries(value as Tree)) visit(inner, path ? `${path}.${name}` : name);
     else if (!Array.isArray(value) || value.length)
-      found.push([
+      result.push([
         path.replace(/^(TaskTemplate\.)?(ContainerSpec\.)?/, ""),
         typeof value === "string" ? value : JSON.stringify(value),
       ]);
   };
-  look(spec, "");
-  return found;
+  visit(spec, "");
+  return result;
 }

@@ -1,32 +1,32 @@
 import { connection, services } from "../live";
 import type { PageProps } from "../pages";
-import { link } from "../router";
-import { Empty } from "../ui/empty";
-import { Filter, sought } from "../ui/filter";
-import { Head } from "../ui/head";
-import { count } from "../ui/units";
-import { Detail } from "./detail";
+import { pageUrl } from "../router";
+import { EmptyState } from "../ui/empty-state";
+import { SearchField, searchText } from "../ui/search-field";
+import { PageHeader } from "../ui/page-header";
+import { formatCount } from "../ui/units";
+import { ServiceDetail } from "./detail";
 import { ServiceTable } from "./list";
 import "./services.css";
 
-export default function Services({ rest: [id] }: PageProps) {
-  if (connection.value.state === "waiting") return <Head title="Services" />;
+export default function Services({ segments: [id] }: PageProps) {
+  if (connection.value.state === "waiting") return <PageHeader title="Services" />;
   const service = id === undefined ? undefined : services.value.get(id);
-  if (service) return <Detail key={service.id} service={service} />;
+  if (service) return <ServiceDetail key={service.id} service={service} />;
   return (
     <>
-      <Head title="Services" note={<span class="hint">{count(services.value.size, "service")}</span>}>
-        <Filter label="Search services" />
-      </Head>
-      {id !== undefined && <Empty title="There is no such service (any more)" />}
+      <PageHeader title="Services" note={<span class="hint">{formatCount(services.value.size, "service")}</span>}>
+        <SearchField label="Search services" />
+      </PageHeader>
+      {id !== undefined && <EmptyState title="There is no such service (any more)" />}
       {services.value.size ? (
-        <ServiceTable of={[...services.value.values()]} search={sought()} />
+        <ServiceTable services={[...services.value.values()]} search={searchText()} />
       ) : (
-        <Empty title="No services yet">
-          <a class="button primary" href={link("deploy")}>
+        <EmptyState title="No services yet">
+          <a class="button primary" href={pageUrl("deploy")}>
             Deploy a compose file
           </a>
-        </Empty>
+        </EmptyState>
       )}
     </>
   );

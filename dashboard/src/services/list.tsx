@@ -1,58 +1,63 @@
-import { health } from "../live";
-import { link } from "../router";
+import { healthByService } from "../live";
+import { pageUrl } from "../router";
 import type { Service } from "../state";
-import { matches } from "../ui/filter";
-import { Reasoned } from "../ui/mark";
-import { RANK, byName } from "../ui/order";
+import { matchesSearch } from "../ui/search-field";
+import { StatusWithReason } from "../ui/status";
+import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
-import { Ago } from "../ui/time";
-import { plainImage } from "./fields";
-import { Places } from "./places";
+import { RelativeTime } from "../ui/time";
+import { stripDigest } from "./fields";
+import { ServiceEndpoints } from "./endpoints";
 
 /** Renders a table of services, unhealthy ones first. */
-export function ServiceTable({ of, search = "" }: { of: readonly Service[]; search?: string }) {
-  const state = (service: Service) => health.value.get(service.id)!;
-  const rows = of
-    .filter((service) => matches(search, service.name, service.image, ...service.ports, ...(service.urls ?? [])))
-    .sort((a, b) => RANK[state(a).tone] - RANK[state(b).tone] || byName(a.name, b.name));
+export function ServiceTable({ services, search = "" }: { services: readonly Service[]; search?: string }) {
+  const healthOf = (service: Service) => healthByService.value.get(service.id)!;
+  const rows = services
+    .filter((service) => matchesSearch(search, service.name, service.image, ...service.ports, ...(service.urls ?? [])))
+    .sort((a, b) => TONE_RANK[healthOf(a).tone] - TONE_RANK[healthOf(b).tone] || compareNames(a.name, b.name));
   return (
     <Table
       label="Services"
       rows={rows}
-      id={(service) => service.id}
+      rowKey={(service) => service.id}
       columns={[
         {
           title: "Service",
           width: "26%",
-          by: (service) => service.name,
-          cell: (service) => <a href={link("services", service.id)}>{service.name}</a>,
+          sortKey: (service) => service.name,
+          cell: (service) => <a href={pageUrl("services", service.id)}>{service.name}</a>,
         },
         {
           title: "State",
-          by: (service) => RANK[state(service).tone],
-          cell: (service) => <Reasoned {...state(service)} />,
+          sortKey: (service) => TONE_RANK[healthOf(service).tone],
+          cell: (service) => <StatusWithReason {...healthOf(service)} />,
         },
         {
           title: "Tasks",
           width: "76px",
-          figure: true,
-          by: (service) => state(service).wanted,
-          cell: (service) => `${state(service).running}/${state(service).wanted}`,
+          numeric: true,
+          sortKey: (service) => healthOf(service).desired,
+          cell: (service) => `${healthOf(service).running}/${healthOf(service).desired}`,
         },
         {
           title: "Image",
           width: "20%",
-          show: "wide",
-          by: (service) => service.image,
-          cell: (service) => <span title={service.image}>{plainImage(service.image)}</span>,
+          minViewport: "wide",
+          sortKey: (service) => service.image,
+          cell: (service) => <span title={service.image}>{stripDigest(service.image)}</span>,
         },
-        { title: "Reached at", width: "16%", show: "wide", cell: (service) => <Places of={service} /> },
+        {
+          title: "Reached at",
+          width: "16%",
+          minViewport: "wide",
+          cell: (service) => <ServiceEndpoints service={service} />,
+        },
         {
           title: "Updated",
           width: "84px",
-          show: "wide",
-          by: (service) => -service.updated,
-          cell: (service) => <Ago at={service.updated} />,
+          minViewport: "wide",
+          sortKey: (service) => -service.updated,
+          cell: (service) => <RelativeTime at={service.updated} />,
         },
       ]}
     />

@@ -1,14 +1,14 @@
 import { useEffect } from "preact/hooks";
-import { send } from "../api";
-import { may } from "../session";
+import { sendJson } from "../api";
+import { canManage } from "../session";
 import type { Service } from "../state";
-import { useLoaded } from "../ui/load";
-import { Reasoned, type Tone } from "../ui/mark";
+import { useFetch } from "../ui/data-hooks";
+import { StatusWithReason, type Tone } from "../ui/status";
 import { Table } from "../ui/table";
-import { Ago } from "../ui/time";
-import { act } from "../ui/toast";
+import { RelativeTime } from "../ui/time";
+import { runWithToast } from "../ui/toast";
 
-interface Run {
+interface JobRun {
   Number?: number; // absent if the run was skipped
   State: string;
   Due?: string;
@@ -19,44 +19,50 @@ interface Run {
 
 const TONES: Record<string, Tone> = { running: "busy", complete: "good", failed: "bad" };
 
-const run = (service: Service): Promise<boolean> =>
-  act(
-    () => send<{ Run: number }>("POST", `/shoal/v1/cluster/services/${service.id}/run`, {}),
+const runJob = (service: Service): Promise<boolean> =>
+  runWithToast(
+    () => sendJson<{ Run: number }>("POST", `/shoal/v1/cluster/services/${service.id}/run`, {}),
     ({ Run }) => `Run ${Run} of ${service.name} begins.`,
   );
 
-const began = ({ StartedAt, Due }: Run): number => Date.parse(StartedAt ?? Due ?? "") / 1000 || 0;
+const startTime = ({ StartedAt, Due }: JobRun): number => Date.parse(StartedAt ?? Due ?? "") / 1000 || 0;
 
 /** Lists a job's recent runs, newest first. */
-export function Runs({ service }: { service: Service }) {
-  const [found, , again] = useLoaded<{ JobStatus?: { Runs?: Run[] } }>(`/services/${service.id}`);
-  useEffect(() => void again(), [service]);
-  const runs = [...(found?.JobStatus?.Runs ?? [])].reverse();
+export function JobRuns({ service }: { service: Service }) {
+  const [details, , reload] = useFetch<{ JobStatus?: { Runs?: JobRun[] } }>(`/services/${service.id}`);
+  useEffect(() => void reload(), [service]);
+  const runs = [...(details?.JobStatus?.Runs ?? [])].reverse();
   return (
     <section aria-label="Runs">
-      <div class="section-head">
+      <div class="section-header">
         <h2>Runs</h2>
-        {may(service.stack) && <button onClick={() => void run(service)}>Run now</button>}
+        {canManage(service.stack) && <button onClick={() => void runJob(service)}>Run now</button>}
       </div>
       {runs.length > 0 && (
         <Table
           label="Last runs"
           rows={runs}
-          id={({ Number, Due }) => `${Number} ${Due}`}
+          rowKey={({ Number, Due }) => `${Number} ${Due}`}
           columns={[
-            { title: "Run", width: "64px", figure: true, cell: ({ Number }) => Number },
+            { title: "Run", width: "64px", numeric: true, cell: ({ Number }) => Number },
             {
               title: "State",
-              cell: ({ State, Err }) => <Reasoned tone={TONES[State] ?? "off"} word={State} why={Err ?? ""} />,
+              cell: ({ State, Err }) => (
+                <StatusWithReason tone={TONES[State] ?? "off"} label={State} reason={Err ?? ""} />
+              ),
             },
             {
               title: "Exit code",
               width: "96px",
-              figure: true,
-              show: "half",
+              numeric: true,
+              minViewport: "half",
               cell: ({ State, ExitCode }) => ExitCode ?? (State === "complete" ? 0 : ""),
             },
-            { title: "Began", width: "84px", cell: (one) => began(one) > 0 && <Ago at={began(one)} /> },
+            {
+              title: "Began",
+              width: "84px",
+              cell: (run) => startTime(run) > 0 && <RelativeTime at={startTime(run)} />,
+            },
           ]}
         />
       )}

@@ -1,24 +1,24 @@
 import type { Service } from "../state";
-import { fields, others, written } from "./fields";
-import { useKnown } from "./known";
+import { settingFields, uncoveredSettings, formatSetting } from "./fields";
+import { useServiceDetails } from "./use-service-details";
 
 /** Shows all settings in a service spec, in groups. */
-export function Settings({ service }: { service: Service }) {
-  const known = useKnown(service.id, service.updated);
-  if (typeof known === "string") return <p class="failed">{known}</p>;
-  if (!known) return null;
-  const { Spec } = known.found;
-  const all = fields(known.names);
+export function ServiceSettings({ service }: { service: Service }) {
+  const loaded = useServiceDetails(service.id, service.updated);
+  if (typeof loaded === "string") return <p class="error-text">{loaded}</p>;
+  if (!loaded) return null;
+  const { Spec } = loaded.details;
+  const fields = settingFields(loaded.names);
   const groups = new Map<string, [string, string][]>();
-  for (const field of all) {
-    const text = written(field, Spec);
+  for (const field of fields) {
+    const text = formatSetting(field, Spec);
     if (text) groups.set(field.group, [...(groups.get(field.group) ?? []), [field.title, text]]);
   }
-  const rest = others(Spec, all);
-  if (rest.length) groups.set("Other", rest);
+  const uncovered = uncoveredSettings(Spec, fields);
+  if (uncovered.length) groups.set("Other", uncovered);
   return (
     <section>
-      <div class="section-head">
+      <div class="section-header">
         <h2>Settings</h2>
       </div>
       <div class="services-settings">

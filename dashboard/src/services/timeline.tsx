@@ -1,28 +1,28 @@
 import { useState } from "preact/hooks";
 import { taskHealth } from "../health";
 import { nodes, services } from "../live";
-import { link } from "../router";
-import { can } from "../session";
+import { pageUrl } from "../router";
+import { canCall } from "../session";
 import type { Task } from "../state";
 import { Icon } from "../ui/icon";
-import { Reasoned } from "../ui/mark";
+import { StatusWithReason } from "../ui/status";
 import { taskName } from "../ui/names";
 import { Table } from "../ui/table";
-import { Ago, now } from "../ui/time";
-import { RANGES, type Slot, bars, fitting, slots } from "./spans";
+import { RelativeTime, now } from "../ui/time";
+import { TIME_RANGES, type Slot, layoutBars, defaultRange, groupBySlot } from "./slots";
 
 const nodeOf = (task: Task) => nodes.value.get(task.node);
 
-function Strip({ slot, range }: { slot: Slot; range: number }) {
+function SlotHistory({ slot, range }: { slot: Slot; range: number }) {
   return (
     <div class="services-strip">
-      {bars(slot, nodeOf, now.value, range).map(({ task, tone, left, width }) => (
+      {layoutBars(slot, nodeOf, now.value, range).map(({ task, tone, left, width }) => (
         <a
           key={task.id}
           class={tone}
-          href={link("tasks", task.id)}
+          href={pageUrl("tasks", task.id)}
           tabIndex={-1}
-          title={[taskHealth(task, nodeOf(task)).word, task.error].filter(Boolean).join(": ")}
+          title={[taskHealth(task, nodeOf(task)).label, task.error].filter(Boolean).join(": ")}
           style={{ left: `${left * 100}%`, width: `${width * 100}%` }}
         />
       ))}
@@ -32,17 +32,17 @@ function Strip({ slot, range }: { slot: Slot; range: number }) {
 
 /** Shows the task history of each slot. */
 export function Timeline({ tasks }: { tasks: readonly Task[] }) {
-  const [chosen, choose] = useState<number | null>(null);
-  const range = chosen ?? fitting(tasks, now.value);
+  const [selected, setSelected] = useState<number | null>(null);
+  const range = selected ?? defaultRange(tasks, now.value);
   const name = (task: Task): string => taskName(task, services.value, nodes.value);
   return (
     <section>
-      <div class="section-head">
+      <div class="section-header">
         <h2>Tasks over time</h2>
         <label class="inline hint">
           Last
-          <select value={range} onChange={(event) => choose(Number(event.currentTarget.value))}>
-            {RANGES.map(([title, seconds]) => (
+          <select value={range} onChange={(event) => setSelected(Number(event.currentTarget.value))}>
+            {TIME_RANGES.map(([title, seconds]) => (
               <option key={seconds} value={seconds}>
                 {title}
               </option>
@@ -52,41 +52,46 @@ export function Timeline({ tasks }: { tasks: readonly Task[] }) {
       </div>
       <Table
         label="Tasks over time, by slot"
-        rows={slots(tasks)}
-        id={(slot) => slot.key}
+        rows={groupBySlot(tasks)}
+        rowKey={(slot) => slot.key}
         columns={[
           {
             title: "Task",
             width: "22%",
-            cell: ({ newest }) => <a href={link("tasks", newest.id)}>{name(newest)}</a>,
+            cell: ({ newest }) => <a href={pageUrl("tasks", newest.id)}>{name(newest)}</a>,
           },
-          { title: "History", width: "30%", cell: (slot) => <Strip slot={slot} range={range} /> },
-          { title: "State", cell: ({ newest }) => <Reasoned {...taskHealth(newest, nodeOf(newest))} /> },
+          { title: "History", width: "30%", cell: (slot) => <SlotHistory slot={slot} range={range} /> },
+          { title: "State", cell: ({ newest }) => <StatusWithReason {...taskHealth(newest, nodeOf(newest))} /> },
           {
             title: "Node",
             width: "13%",
-            show: "half",
-            cell: ({ newest }) => nodeOf(newest) && <a href={link("nodes", newest.node)}>{nodeOf(newest)?.name}</a>,
+            minViewport: "half",
+            cell: ({ newest }) => nodeOf(newest) && <a href={pageUrl("nodes", newest.node)}>{nodeOf(newest)?.name}</a>,
           },
-          { title: "Since", width: "64px", show: "wide", cell: ({ newest }) => <Ago at={newest.since} /> },
+          {
+            title: "Since",
+            width: "64px",
+            minViewport: "wide",
+            cell: ({ newest }) => <RelativeTime at={newest.since} />,
+          },
           {
             title: "Look",
             width: "84px",
-            show: "half",
+            minViewport: "half",
             cell: ({ newest }) => (
               <>
                 <a
-                  class="tool"
-                  href={link("logs", { task: newest.id })}
+                  class="icon-link"
+                  href={pageUrl("logs", { task: newest.id })}
                   aria-label={`Logs of ${name(newest)}`}
                   title="Logs"
                 >
                   <Icon name="logs" />
                 </a>
-                {newest.state === "running" && can("POST /containers/{id}/exec") && (
+                {newest.state === "running" && canCall("POST /containers/{id}/exec") && (
                   <a
-                    class="tool"
-                    href={link("terminal", { task: newest.id })}
+                    class="icon-link"
+                    href={pageUrl("terminal", { task: newest.id })}
                     aria-label={`Terminal in ${name(newest)}`}
                     title="Terminal"
                   >

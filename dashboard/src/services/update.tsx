@@ -2,79 +2,98 @@ import { useMemo, useState } from "preact/hooks";
 import type { Service } from "../state";
 import { Form } from "../ui/form";
 import { toast } from "../ui/toast";
-import { type Field, type Spec, applies, edited, fields, plainImage, written } from "./fields";
-import type { Known } from "./known";
-import { Planned, isGood, usePlan } from "./plan";
-import { pinned, save } from "./requests";
+import {
+  type SettingField,
+  type ServiceSpec,
+  appliesToMode,
+  applyEdits,
+  settingFields,
+  stripDigest,
+  formatSetting,
+} from "./fields";
+import type { LoadedService } from "./use-service-details";
+import { UpdatePreview, canSubmit, useUpdatePlan } from "./plan";
+import { pinImageDigest, updateService } from "./requests";
 
 interface Props {
-  known: Known;
+  loaded: LoadedService;
   service: Service;
   onClose: () => void;
 }
 
 type Texts = Readonly<Record<string, string>>;
 
-function attempt(spec: Spec, all: readonly Field[], texts: Texts): Spec | string {
+function tryApplyEdits(spec: ServiceSpec, fields: readonly SettingField[], texts: Texts): ServiceSpec | string {
   try {
-    return edited(spec, all, texts);
+    return applyEdits(spec, fields, texts);
   } catch (error) {
     return error instanceof Error ? error.message : String(error);
   }
 }
 
-const imageOf = (spec: Spec): string => plainImage(spec.TaskTemplate.ContainerSpec?.Image ?? "");
+const imageOf = (spec: ServiceSpec): string => stripDigest(spec.TaskTemplate.ContainerSpec?.Image ?? "");
 
 /** Renders a form for the commonly changed settings, with a preview of the resulting update. */
-export function UpdateForm({ known: { found, names }, service, onClose }: Props) {
-  const all = useMemo(() => fields(names).filter((field) => applies(field, found.Spec)), [names, found]);
+export function UpdateForm({ loaded: { details, names }, service, onClose }: Props) {
+  const fields = useMemo(
+    () => settingFields(names).filter((field) => appliesToMode(field, details.Spec)),
+    [names, details],
+  );
   const [texts, setTexts] = useState<Texts>({});
-  const after = useMemo(() => attempt(found.Spec, all, texts), [found, all, texts]);
-  const fault = typeof after === "string" ? after : "";
-  const plan = usePlan(found, typeof after === "string" || after === found.Spec ? null : after);
+  const updated = useMemo(() => tryApplyEdits(details.Spec, fields, texts), [details, fields, texts]);
+  const error = typeof updated === "string" ? updated : "";
+  const plan = useUpdatePlan(details, typeof updated === "string" || updated === details.Spec ? null : updated);
   const submit = async (): Promise<void> => {
-    const spec = after as Spec;
-    await save(found, imageOf(spec) === imageOf(found.Spec) ? spec : await pinned(spec));
+    const spec = updated as ServiceSpec;
+    await updateService(details, imageOf(spec) === imageOf(details.Spec) ? spec : await pinImageDigest(spec));
     toast(`${service.name} is being updated.`);
     onClose();
   };
-  const input = (field: Field) => (
-    <Setting
+  const input = (field: SettingField) => (
+    <SettingInput
       key={field.path}
       field={field}
-      text={texts[field.path] ?? written(field, found.Spec)}
+      text={texts[field.path] ?? formatSetting(field, details.Spec)}
       onChange={(text) => setTexts({ ...texts, [field.path]: text })}
     />
   );
-  const groups = [...new Set(all.map(({ group }) => group))];
+  const groups = [...new Set(fields.map(({ group }) => group))];
   return (
-    <Form action="Update" ready={!fault && isGood(plan)} submit={submit} onCancel={onClose}>
+    <Form action="Update" canSubmit={!error && canSubmit(plan)} submit={submit} onCancel={onClose}>
       {service.stack && (
         <p class="hint">This service is of the stack {service.stack}: its next deploy sets again what its file says.</p>
       )}
       {groups.map((group, index) => (
         <details key={group} open={!index} class="services-group">
           <summary>{group}</summary>
-          <div>{all.filter((field) => field.group === group).map(input)}</div>
+          <div>{fields.filter((field) => field.group === group).map(input)}</div>
         </details>
       ))}
       <h3>What changes</h3>
-      {fault ? (
-        <p class="failed">{fault}</p>
-      ) : after === found.Spec ? (
+      {error ? (
+        <p class="error-text">{error}</p>
+      ) : updated === details.Spec ? (
         <p class="hint">Nothing changes yet.</p>
       ) : (
-        <Planned plan={plan} />
+        <UpdatePreview plan={plan} />
       )}
     </Form>
   );
 }
 
-function Setting({ field, text, onChange }: { field: Field; text: string; onChange: (text: string) => void }) {
-  const { title, choices, long, example } = field;
+function SettingInput({
+  field,
+  text,
+  onChange,
+}: {
+  field: SettingField;
+  text: string;
+  onChange: (text: string) => void;
+}) {
+  const { title, choices, multiline, example } = field;
   const change = ({ currentTarget }: { currentTarget: { value: string } }): void => onChange(currentTarget.value);
   return (
-    <label class={long ? "long" : ""}>
+    <label class={multiline ? "long" : ""}>
       {title}
       {choices ? (
         <select value={text} onChange={change}>
@@ -84,7 +103,7 @@ function Setting({ field, text, onChange }: { field: Field; text: string; onChan
             </option>
           ))}
         </select>
-      ) : long ? (
+      ) : multiline ? (
         <textarea
           rows={Math.min(Math.max(text.split("\n").length, 1), 12)}
           spellcheck={false}

@@ -1,18 +1,18 @@
 import { useEffect, useState } from "preact/hooks";
-import { get, send } from "../api";
-import { health, services } from "../live";
-import { go, link } from "../router";
+import { getJson, sendJson } from "../api";
+import { healthByService, services } from "../live";
+import { navigate, pageUrl } from "../router";
 import { ServiceTable } from "../services/list";
-import { may } from "../session";
+import { canManage } from "../session";
 import type { Stack } from "../state";
-import { ask } from "../ui/dialog";
-import { Empty } from "../ui/empty";
-import { Facts } from "../ui/facts";
-import { Head } from "../ui/head";
-import { Ago } from "../ui/time";
-import { act } from "../ui/toast";
-import { count } from "../ui/units";
-import { RollBack } from "./rollback";
+import { askConfirmation } from "../ui/dialog";
+import { EmptyState } from "../ui/empty-state";
+import { PropertyList } from "../ui/property-list";
+import { PageHeader } from "../ui/page-header";
+import { RelativeTime } from "../ui/time";
+import { runWithToast } from "../ui/toast";
+import { formatCount } from "../ui/units";
+import { RollbackDialog } from "./rollback";
 
 interface Revision {
   Number: number;
@@ -21,93 +21,101 @@ interface Revision {
   Note?: string;
 }
 
-interface Inspected {
+interface StackDetails {
   Revisions: Revision[];
   Follow?: { URL: string; Branch?: string };
   Commit?: string;
   Trouble?: string;
 }
 
-const path = (name: string): string => `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`;
+const stackPath = (name: string): string => `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`;
 
-async function remove(name: string, running: number): Promise<void> {
-  const text = `${count(running, "service")} of it end, with its networks, secrets and configs that nothing else uses. Volumes stay.`;
-  if (!(await ask({ title: `Take down ${name}?`, text, action: "Take down", danger: true }))) return;
-  if (await act(() => send("DELETE", path(name)), `${name} is taken down.`)) go(link("stacks"));
+async function remove(name: string, serviceCount: number): Promise<void> {
+  const text = `${formatCount(serviceCount, "service")} of it end, with its networks, secrets and configs that nothing else uses. Volumes stay.`;
+  if (!(await askConfirmation({ title: `Take down ${name}?`, text, action: "Take down", danger: true }))) return;
+  if (await runWithToast(() => sendJson("DELETE", stackPath(name)), `${name} is taken down.`))
+    navigate(pageUrl("stacks"));
 }
 
-function Revisions({ stack, inspected }: { stack: Stack; inspected: Inspected }) {
-  const [to, setTo] = useState<number | null>(null);
+function Revisions({ stack, details }: { stack: Stack; details: StackDetails }) {
+  const [rollbackTarget, setRollbackTarget] = useState<number | null>(null);
   return (
     <section>
-      <div class="section-head">
+      <div class="section-header">
         <h2>Revisions</h2>
       </div>
       <ul class="stacks-revisions">
-        {[...inspected.Revisions]
+        {[...details.Revisions]
           .sort((a, b) => b.Number - a.Number)
           .map(({ Number: number, By, At, Note }) => (
             <li key={number}>
               <strong>{number}</strong>
               <span>
-                <Ago at={Date.parse(At) / 1000} /> {By && `by ${By}`} <span class="hint">{Note}</span>
+                <RelativeTime at={Date.parse(At) / 1000} /> {By && `by ${By}`} <span class="hint">{Note}</span>
               </span>
               {number === stack.revision && <span class="hint">now</span>}
-              {number !== stack.revision && may(stack.name) && (
-                <button onClick={() => setTo(number)}>Go back to it</button>
+              {number !== stack.revision && canManage(stack.name) && (
+                <button onClick={() => setRollbackTarget(number)}>Go back to it</button>
               )}
             </li>
           ))}
       </ul>
-      {to !== null && <RollBack path={path(stack.name)} name={stack.name} to={to} onClose={() => setTo(null)} />}
+      {rollbackTarget !== null && (
+        <RollbackDialog
+          path={stackPath(stack.name)}
+          name={stack.name}
+          revision={rollbackTarget}
+          onClose={() => setRollbackTarget(null)}
+        />
+      )}
     </section>
   );
 }
 
-export function Detail({ stack }: { stack: Stack }) {
-  const [inspected, setInspected] = useState<Inspected | null>(null);
-  const [failed, setFailed] = useState("");
+export function StackDetail({ stack }: { stack: Stack }) {
+  const [details, setDetails] = useState<StackDetails | null>(null);
+  const [error, setError] = useState("");
   useEffect(() => {
-    get<Inspected>(path(stack.name)).then(setInspected, (error: Error) => setFailed(error.message));
+    getJson<StackDetails>(stackPath(stack.name)).then(setDetails, (error: Error) => setError(error.message));
   }, [stack.name, stack.revision]);
   const members = [...services.value.values()].filter((service) => service.stack === stack.name);
-  const running = members.reduce((sum, service) => sum + (health.value.get(service.id)?.running ?? 0), 0);
+  const running = members.reduce((sum, service) => sum + (healthByService.value.get(service.id)?.running ?? 0), 0);
   return (
     <>
-      <Head
+      <PageHeader
         title={stack.name}
-        above={[{ title: "Stacks", href: link("stacks") }]}
+        breadcrumbs={[{ title: "Stacks", href: pageUrl("stacks") }]}
         note={
           <span class="hint">
-            {count(members.length, "service")}, {count(running, "task")} running
+            {formatCount(members.length, "service")}, {formatCount(running, "task")} running
           </span>
         }
       >
-        <a class="button" href={link("logs", { stack: stack.name })}>
+        <a class="button" href={pageUrl("logs", { stack: stack.name })}>
           Logs
         </a>
-        {may(stack.name) && (
+        {canManage(stack.name) && (
           <>
-            <a class="button" href={link("deploy", { stack: stack.name })}>
+            <a class="button" href={pageUrl("deploy", { stack: stack.name })}>
               Deploy
             </a>
             <button onClick={() => void remove(stack.name, members.length)}>Take down</button>
           </>
         )}
-      </Head>
-      <Facts
-        of={[
+      </PageHeader>
+      <PropertyList
+        items={[
           ["Revision", stack.revision || "none: it was not deployed by Shoal's own commands"],
-          ["Deployed", stack.at > 0 && <Ago at={stack.at} />],
+          ["Deployed", stack.at > 0 && <RelativeTime at={stack.at} />],
           ["By", stack.by],
-          ["Follows", inspected?.Follow && [inspected.Follow.URL, inspected.Follow.Branch].filter(Boolean).join(" ")],
-          ["Commit", inspected?.Commit && <span class="mono">{inspected.Commit.slice(0, 12)}</span>],
-          ["Why the last commit is not deployed", inspected?.Trouble],
+          ["Follows", details?.Follow && [details.Follow.URL, details.Follow.Branch].filter(Boolean).join(" ")],
+          ["Commit", details?.Commit && <span class="mono">{details.Commit.slice(0, 12)}</span>],
+          ["Why the last commit is not deployed", details?.Trouble],
         ]}
       />
-      {members.length ? <ServiceTable of={members} /> : <Empty title="It has no services" />}
-      {failed && <p class="failed">{failed}</p>}
-      {inspected && inspected.Revisions.length > 0 && <Revisions stack={stack} inspected={inspected} />}
+      {members.length ? <ServiceTable services={members} /> : <EmptyState title="It has no services" />}
+      {error && <p class="error-text">{error}</p>}
+      {details && details.Revisions.length > 0 && <Revisions stack={stack} details={details} />}
     </>
   );
 }

@@ -1,77 +1,94 @@
-import { connection, health, services, stacks } from "../live";
+import { connection, healthByService, services, stacks } from "../live";
 import type { PageProps } from "../pages";
-import { link } from "../router";
-import { can } from "../session";
-import { groups } from "../state";
-import { Empty } from "../ui/empty";
-import { Filter, matches, sought } from "../ui/filter";
-import { Head } from "../ui/head";
-import { Mark, type Tone } from "../ui/mark";
-import { RANK, byName } from "../ui/order";
+import { pageUrl } from "../router";
+import { canCall } from "../session";
+import { groupBy } from "../state";
+import { EmptyState } from "../ui/empty-state";
+import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { PageHeader } from "../ui/page-header";
+import { Status, type Tone } from "../ui/status";
+import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
-import { Ago } from "../ui/time";
-import { count } from "../ui/units";
-import { Detail } from "./detail";
+import { RelativeTime } from "../ui/time";
+import { formatCount } from "../ui/units";
+import { StackDetail } from "./detail";
 import "./stacks.css";
 
 /** Lists stacks. A stack has the status of its least healthy service. */
-function List() {
-  const members = groups(services.value.values(), (service) => service.stack);
+function StackTable() {
+  const members = groupBy(services.value.values(), (service) => service.stack);
   const rows = [...stacks.value.values()]
-    .filter(({ name, by }) => matches(sought(), name, by))
+    .filter(({ name, by }) => matchesSearch(searchText(), name, by))
     .map((stack) => {
-      const states = (members.get(stack.name) ?? []).map((service) => health.value.get(service.id)!);
-      const tone = states.reduce<Tone>((worst, state) => (RANK[state.tone] < RANK[worst] ? state.tone : worst), "off");
-      const well = states.filter((state) => RANK[state.tone] >= RANK.busy).length;
-      return { ...stack, tone, well, services: states.length };
+      const states = (members.get(stack.name) ?? []).map((service) => healthByService.value.get(service.id)!);
+      const tone = states.reduce<Tone>(
+        (worst, state) => (TONE_RANK[state.tone] < TONE_RANK[worst] ? state.tone : worst),
+        "off",
+      );
+      const healthy = states.filter((state) => TONE_RANK[state.tone] >= TONE_RANK.busy).length;
+      return { ...stack, tone, healthy, services: states.length };
     })
-    .sort((a, b) => RANK[a.tone] - RANK[b.tone] || byName(a.name, b.name));
+    .sort((a, b) => TONE_RANK[a.tone] - TONE_RANK[b.tone] || compareNames(a.name, b.name));
   return (
     <Table
       label="Stacks"
       rows={rows}
-      id={(stack) => stack.name}
+      rowKey={(stack) => stack.name}
       columns={[
-        { title: "Stack", by: (stack) => stack.name, cell: ({ name }) => <a href={link("stacks", name)}>{name}</a> },
+        {
+          title: "Stack",
+          sortKey: (stack) => stack.name,
+          cell: ({ name }) => <a href={pageUrl("stacks", name)}>{name}</a>,
+        },
         {
           title: "Services",
-          by: (stack) => RANK[stack.tone],
-          cell: ({ tone, well, services }) => (
-            <Mark tone={tone}>
-              {well === services ? `${services} running` : `${services - well} of ${services} wrong`}
-            </Mark>
+          sortKey: (stack) => TONE_RANK[stack.tone],
+          cell: ({ tone, healthy, services }) => (
+            <Status tone={tone}>
+              {healthy === services ? `${services} running` : `${services - healthy} of ${services} wrong`}
+            </Status>
           ),
         },
-        { title: "Revision", width: "84px", figure: true, show: "half", cell: ({ revision }) => revision || "–" },
-        { title: "By", show: "half", by: (stack) => stack.by, cell: ({ by }) => by },
+        {
+          title: "Revision",
+          width: "84px",
+          numeric: true,
+          minViewport: "half",
+          cell: ({ revision }) => revision || "–",
+        },
+        { title: "By", minViewport: "half", sortKey: (stack) => stack.by, cell: ({ by }) => by },
         {
           title: "Deployed",
           width: "84px",
-          show: "half",
-          by: (stack) => -stack.at,
-          cell: ({ at }) => at > 0 && <Ago at={at} />,
+          minViewport: "half",
+          sortKey: (stack) => -stack.at,
+          cell: ({ at }) => at > 0 && <RelativeTime at={at} />,
         },
       ]}
     />
   );
 }
 
-export default function Stacks({ rest: [name] }: PageProps) {
-  if (connection.value.state === "waiting") return <Head title="Stacks" />;
+export default function Stacks({ segments: [name] }: PageProps) {
+  if (connection.value.state === "waiting") return <PageHeader title="Stacks" />;
   const stack = name === undefined ? undefined : stacks.value.get(name);
-  if (stack) return <Detail key={stack.name} stack={stack} />;
+  if (stack) return <StackDetail key={stack.name} stack={stack} />;
   return (
     <>
-      <Head title="Stacks" note={<span class="hint">{count(stacks.value.size, "stack")}</span>}>
-        <Filter label="Search stacks" />
-        {can("POST /dashboard/project") && (
-          <a class="button primary" href={link("deploy")}>
+      <PageHeader title="Stacks" note={<span class="hint">{formatCount(stacks.value.size, "stack")}</span>}>
+        <SearchField label="Search stacks" />
+        {canCall("POST /dashboard/project") && (
+          <a class="button primary" href={pageUrl("deploy")}>
             Deploy
           </a>
         )}
-      </Head>
-      {name !== undefined && <Empty title="There is no such stack (any more)" />}
-      {stacks.value.size ? <List /> : <Empty title="No stacks yet">A stack is what one compose file says.</Empty>}
+      </PageHeader>
+      {name !== undefined && <EmptyState title="There is no such stack (any more)" />}
+      {stacks.value.size ? (
+        <StackTable />
+      ) : (
+        <EmptyState title="No stacks yet">A stack is what one compose file says.</EmptyState>
+      )}
     </>
   );
 }

@@ -1,5 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
-import { send } from "../api";
+import { sendJson } from "../api";
 import { PlanView } from "../deploy/plan";
 import type { Plan } from "../deploy/steps";
 import { Dialog } from "../ui/dialog";
@@ -9,29 +9,29 @@ import { toast } from "../ui/toast";
 interface Props {
   path: string;
   name: string;
-  to: number;
+  revision: number;
   onClose: () => void;
 }
 
 /** Previews and performs a rollback to an earlier revision. */
-export function RollBack({ path, name, to, onClose }: Props) {
+export function RollbackDialog({ path, name, revision, onClose }: Props) {
   const [plan, setPlan] = useState<Plan | null>(null);
-  const [failed, setFailed] = useState("");
+  const [error, setError] = useState("");
   useEffect(() => {
-    send<Plan>("POST", `${path}/rollback?to=${to}&dry-run=true`).then(setPlan, (error: Error) =>
-      setFailed(error.message),
+    sendJson<Plan>("POST", `${path}/rollback?to=${revision}&dry-run=true`).then(setPlan, (error: Error) =>
+      setError(error.message),
     );
-  }, [path, to]);
+  }, [path, revision]);
   const submit = async (): Promise<void> => {
-    await send("POST", `${path}/rollback?to=${to}`);
-    toast(`${name} goes back to revision ${to}.`);
+    await sendJson("POST", `${path}/rollback?to=${revision}`);
+    toast(`${name} goes back to revision ${revision}.`);
     onClose();
   };
   return (
-    <Dialog wide title={`Go back to revision ${to} of ${name}`} onClose={onClose}>
-      <Form action="Go back" ready={Boolean(plan?.Changed)} submit={submit} onCancel={onClose}>
-        {failed ? (
-          <p class="failed">{failed}</p>
+    <Dialog wide title={`Go back to revision ${revision} of ${name}`} onClose={onClose}>
+      <Form action="Go back" canSubmit={Boolean(plan?.Changed)} submit={submit} onCancel={onClose}>
+        {error ? (
+          <p class="error-text">{error}</p>
         ) : plan ? (
           <PlanView plan={plan} />
         ) : (

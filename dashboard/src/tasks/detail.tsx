@@ -1,54 +1,54 @@
 import { taskHealth } from "../health";
-import { nodes, services, tasksOfService } from "../live";
-import { link } from "../router";
-import { can } from "../session";
+import { nodes, services, tasksByService } from "../live";
+import { pageUrl } from "../router";
+import { canCall } from "../session";
 import type { Task } from "../state";
-import { Facts } from "../ui/facts";
-import { Head } from "../ui/head";
-import { Mark } from "../ui/mark";
+import { PropertyList } from "../ui/property-list";
+import { PageHeader } from "../ui/page-header";
+import { Status } from "../ui/status";
 import { taskName } from "../ui/names";
 import { Notice } from "../ui/notice";
-import { Ago } from "../ui/time";
+import { RelativeTime } from "../ui/time";
 import { TaskCharts } from "../usage/charts";
 import { TaskTable } from "./list";
 
 /** Returns the other tasks of the same slot, newest first. */
 function siblings(task: Task): Task[] {
-  const place = (one: Task): string | number => one.slot || one.node;
-  return (tasksOfService.value.get(task.service) ?? [])
-    .filter((other) => other.id !== task.id && place(other) === place(task))
+  const slotKey = (task: Task): string | number => task.slot || task.node;
+  return (tasksByService.value.get(task.service) ?? [])
+    .filter((other) => other.id !== task.id && slotKey(other) === slotKey(task))
     .sort((a, b) => b.created - a.created);
 }
 
-export function Detail({ task }: { task: Task }) {
+export function TaskDetail({ task }: { task: Task }) {
   const [service, node] = [services.value.get(task.service), nodes.value.get(task.node)];
-  const { tone, word, why } = taskHealth(task, node);
+  const { tone, label, reason } = taskHealth(task, node);
   const others = siblings(task);
   return (
     <>
-      <Head
+      <PageHeader
         title={taskName(task, services.value, nodes.value)}
-        above={[
-          { title: "Tasks", href: link("tasks") },
-          ...(service ? [{ title: service.name, href: link("services", service.id) }] : []),
+        breadcrumbs={[
+          { title: "Tasks", href: pageUrl("tasks") },
+          ...(service ? [{ title: service.name, href: pageUrl("services", service.id) }] : []),
         ]}
-        note={<Mark tone={tone}>{word}</Mark>}
+        note={<Status tone={tone}>{label}</Status>}
       >
-        <a class="button" href={link("logs", { task: task.id })}>
+        <a class="button" href={pageUrl("logs", { task: task.id })}>
           Logs
         </a>
-        {task.state === "running" && can("POST /containers/{id}/exec") && (
-          <a class="button" href={link("terminal", { task: task.id })}>
+        {task.state === "running" && canCall("POST /containers/{id}/exec") && (
+          <a class="button" href={pageUrl("terminal", { task: task.id })}>
             Terminal
           </a>
         )}
-      </Head>
-      {why && <Notice tone={tone}>{why}</Notice>}
-      <Facts
-        of={[
-          ["Node", node && <a href={link("nodes", node.id)}>{node.name}</a>],
-          ["In this state", <Ago at={task.since} />],
-          ["Created", <Ago at={task.created} />],
+      </PageHeader>
+      {reason && <Notice tone={tone}>{reason}</Notice>}
+      <PropertyList
+        items={[
+          ["Node", node && <a href={pageUrl("nodes", node.id)}>{node.name}</a>],
+          ["In this state", <RelativeTime at={task.since} />],
+          ["Created", <RelativeTime at={task.created} />],
           ["Id", <span class="mono">{task.id}</span>],
           ["Container", task.container && <span class="mono">{task.container.slice(0, 12)}</span>],
         ]}
@@ -56,10 +56,10 @@ export function Detail({ task }: { task: Task }) {
       {task.state === "running" && <TaskCharts tasks={[task.id]} />}
       {others.length > 0 && (
         <section>
-          <div class="section-head">
+          <div class="section-header">
             <h2>Before and after it</h2>
           </div>
-          <TaskTable of={others} />
+          <TaskTable tasks={others} />
         </section>
       )}
     </>

@@ -1,40 +1,46 @@
-import { ENDED, taskHealth } from "../health";
-import { connection, nodes, present, tasks } from "../live";
+import { TERMINAL_STATES, taskHealth } from "../health";
+import { connection, nodes, currentTasksByService, tasks } from "../live";
 import type { PageProps } from "../pages";
 import type { Task } from "../state";
-import { Choice } from "../ui/choice";
-import { Empty } from "../ui/empty";
-import { Filter, sought } from "../ui/filter";
-import { Head } from "../ui/head";
-import { count } from "../ui/units";
-import { Detail } from "./detail";
+import { SegmentedControl } from "../ui/segmented-control";
+import { EmptyState } from "../ui/empty-state";
+import { SearchField, searchText } from "../ui/search-field";
+import { PageHeader } from "../ui/page-header";
+import { formatCount } from "../ui/units";
+import { TaskDetail } from "./detail";
 import { TaskTable } from "./list";
 
-const KINDS: Record<string, { title: string; tasks: () => Task[] }> = {
-  "": { title: "Now", tasks: () => [...present.value.values()].flat() },
+const FILTERS: Record<string, { title: string; tasks: () => Task[] }> = {
+  "": { title: "Now", tasks: () => [...currentTasksByService.value.values()].flat() },
   wrong: {
     title: "Wrong",
     tasks: () =>
-      KINDS[""]!.tasks().filter((task) => ["bad", "warn"].includes(taskHealth(task, nodes.value.get(task.node)).tone)),
+      FILTERS[""]!.tasks().filter((task) =>
+        ["bad", "warn"].includes(taskHealth(task, nodes.value.get(task.node)).tone),
+      ),
   },
-  waiting: { title: "Waiting", tasks: () => KINDS[""]!.tasks().filter((task) => !task.node) },
-  ended: { title: "Ended", tasks: () => [...tasks.value.values()].filter((task) => ENDED.has(task.state)) },
+  waiting: { title: "Waiting", tasks: () => FILTERS[""]!.tasks().filter((task) => !task.node) },
+  ended: { title: "Ended", tasks: () => [...tasks.value.values()].filter((task) => TERMINAL_STATES.has(task.state)) },
 };
 
-export default function Tasks({ rest: [id], query }: PageProps) {
-  if (connection.value.state === "waiting") return <Head title="Tasks" />;
+export default function Tasks({ segments: [id], query }: PageProps) {
+  if (connection.value.state === "waiting") return <PageHeader title="Tasks" />;
   const task = id === undefined ? undefined : tasks.value.get(id);
-  if (task) return <Detail key={task.id} task={task} />;
-  const chosen = query.get("state") ?? "";
-  const list = (KINDS[chosen] ?? KINDS[""]!).tasks();
+  if (task) return <TaskDetail key={task.id} task={task} />;
+  const selected = query.get("state") ?? "";
+  const list = (FILTERS[selected] ?? FILTERS[""]!).tasks();
   return (
     <>
-      <Head title="Tasks" note={<span class="hint">{count(list.length, "task")}</span>}>
-        <Choice label="Which tasks" name="state" of={Object.entries(KINDS).map(([name, { title }]) => [name, title])} />
-        <Filter label="Search tasks" />
-      </Head>
-      {id !== undefined && <Empty title="There is no such task (any more)" />}
-      {list.length ? <TaskTable of={list} search={sought()} /> : <Empty title="No such tasks" />}
+      <PageHeader title="Tasks" note={<span class="hint">{formatCount(list.length, "task")}</span>}>
+        <SegmentedControl
+          label="Which tasks"
+          name="state"
+          options={Object.entries(FILTERS).map(([name, { title }]) => [name, title])}
+        />
+        <SearchField label="Search tasks" />
+      </PageHeader>
+      {id !== undefined && <EmptyState title="There is no such task (any more)" />}
+      {list.length ? <TaskTable tasks={list} search={searchText()} /> : <EmptyState title="No such tasks" />}
     </>
   );
 }

@@ -1,13 +1,13 @@
 import { taskHealth } from "../health";
 import { nodes, services } from "../live";
-import { link } from "../router";
+import { pageUrl } from "../router";
 import type { Task } from "../state";
-import { matches } from "../ui/filter";
-import { Reasoned } from "../ui/mark";
+import { matchesSearch } from "../ui/search-field";
+import { StatusWithReason } from "../ui/status";
 import { taskName } from "../ui/names";
-import { RANK, byName } from "../ui/order";
+import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
-import { Ago } from "../ui/time";
+import { RelativeTime } from "../ui/time";
 
 interface Row {
   task: Task;
@@ -16,7 +16,7 @@ interface Row {
   health: ReturnType<typeof taskHealth>;
 }
 
-function row(task: Task): Row {
+function toRow(task: Task): Row {
   const node = nodes.value.get(task.node);
   return {
     task,
@@ -27,42 +27,42 @@ function row(task: Task): Row {
 }
 
 /** Renders a table of tasks, unhealthy ones first. */
-export function TaskTable({ of, search = "" }: { of: readonly Task[]; search?: string }) {
-  const rows = of
-    .map(row)
-    .filter(({ name, node, health, task }) => matches(search, name, node, health.word, health.why, task.id))
-    .sort((a, b) => RANK[a.health.tone] - RANK[b.health.tone] || byName(a.name, b.name));
+export function TaskTable({ tasks, search = "" }: { tasks: readonly Task[]; search?: string }) {
+  const rows = tasks
+    .map(toRow)
+    .filter(({ name, node, health, task }) => matchesSearch(search, name, node, health.label, health.reason, task.id))
+    .sort((a, b) => TONE_RANK[a.health.tone] - TONE_RANK[b.health.tone] || compareNames(a.name, b.name));
   return (
     <Table
       label="Tasks"
       rows={rows}
-      id={({ task }) => task.id}
+      rowKey={({ task }) => task.id}
       columns={[
         {
           title: "Task",
           width: "30%",
-          by: ({ name }) => name,
-          cell: ({ task, name }) => <a href={link("tasks", task.id)}>{name}</a>,
+          sortKey: ({ name }) => name,
+          cell: ({ task, name }) => <a href={pageUrl("tasks", task.id)}>{name}</a>,
         },
         {
           title: "State",
-          by: ({ health }) => RANK[health.tone],
-          cell: ({ health }) => <Reasoned {...health} />,
+          sortKey: ({ health }) => TONE_RANK[health.tone],
+          cell: ({ health }) => <StatusWithReason {...health} />,
         },
         {
           title: "Node",
           width: "20%",
-          show: "half",
-          by: ({ node }) => node,
-          cell: ({ task, node }) => node && <a href={link("nodes", task.node)}>{node}</a>,
+          minViewport: "half",
+          sortKey: ({ node }) => node,
+          cell: ({ task, node }) => node && <a href={pageUrl("nodes", task.node)}>{node}</a>,
         },
         {
           title: "Since",
           width: "72px",
-          figure: true,
-          show: "half",
-          by: ({ task }) => -task.since,
-          cell: ({ task }) => <Ago at={task.since} />,
+          numeric: true,
+          minViewport: "half",
+          sortKey: ({ task }) => -task.since,
+          cell: ({ task }) => <RelativeTime at={task.since} />,
         },
       ]}
     />

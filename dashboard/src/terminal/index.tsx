@@ -2,82 +2,88 @@ import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { connection, services, tasks } from "../live";
 import type { PageProps } from "../pages";
-import { link, replace } from "../router";
+import { pageUrl, replaceUrl } from "../router";
 import type { Task } from "../state";
-import { Empty } from "../ui/empty";
-import { Head } from "../ui/head";
+import { EmptyState } from "../ui/empty-state";
+import { PageHeader } from "../ui/page-header";
 import { Icon } from "../ui/icon";
-import { Mark } from "../ui/mark";
-import { Pick } from "../ui/pick";
+import { Status } from "../ui/status";
+import { TaskSelector } from "../ui/task-selector";
 import { toast } from "../ui/toast";
-import { Session } from "./session";
+import { TerminalSession } from "./session";
 import "./terminal.css";
 
-const BEST = "command -v bash >/dev/null 2>&1 && exec bash; exec sh";
+const DEFAULT_SHELL_SCRIPT = "command -v bash >/dev/null 2>&1 && exec bash; exec sh";
 const SHELLS = ["bash", "sh", "ash", "zsh"];
-const OTHER = "other";
+const CUSTOM_COMMAND = "other";
 
 /** Sessions are module state so that they survive navigation to other pages. */
-const sessions = signal<Session[]>([]);
-const shown = signal<Session | null>(null);
+const sessions = signal<TerminalSession[]>([]);
+const activeSession = signal<TerminalSession | null>(null);
 
-function open(task: Task, command: string[]): void {
+function openTaskTerminal(task: Task, command: string[]): void {
   const service = services.peek().get(task.service)?.name ?? task.service;
-  enter(task.slot ? `${service}.${task.slot}` : service, task.container, command);
+  openTerminal(task.slot ? `${service}.${task.slot}` : service, task.container, command);
 }
 
-function enter(title: string, container: string, command: string[]): void {
-  const leave = (): void => document.querySelector<HTMLElement>(".terminal-tabs [aria-current]")?.focus();
-  const made = new Session(title, container, command, leave);
-  sessions.value = [...sessions.value, made];
-  shown.value = made;
+function openTerminal(title: string, container: string, command: string[]): void {
+  const releaseFocus = (): void => document.querySelector<HTMLElement>(".terminal-tabs [aria-current]")?.focus();
+  const session = new TerminalSession(title, container, command, releaseFocus);
+  sessions.value = [...sessions.value, session];
+  activeSession.value = session;
 }
 
-function close(session: Session): void {
+function close(session: TerminalSession): void {
   session.close();
-  sessions.value = sessions.value.filter((one) => one !== session);
-  if (shown.value === session) shown.value = sessions.value.at(-1) ?? null;
+  sessions.value = sessions.value.filter((other) => other !== session);
+  if (activeSession.value === session) activeSession.value = sessions.value.at(-1) ?? null;
 }
 
 /** Runs shells in containers. `?task=ID` or `?container=ID&name=NAME` opens one immediately. */
 export default function TerminalPage({ query }: PageProps) {
-  const asked = tasks.value.get(query.get("task") ?? "");
+  const requestedTask = tasks.value.get(query.get("task") ?? "");
   const [service, setService] = useState(query.get("service") ?? "");
   const [task, setTask] = useState("");
   const [shell, setShell] = useState("");
-  const [other, setOther] = useState("");
+  const [customCommand, setCustomCommand] = useState("");
   useEffect(() => {
-    if (!asked) return;
-    setService(asked.service);
-    setTask(asked.id);
-    replace(link("terminal")); // a reload must not start another shell
-    open(asked, ["sh", "-c", BEST]);
-  }, [asked?.id]);
+    if (!requestedTask) return;
+    setService(requestedTask.service);
+    setTask(requestedTask.id);
+    replaceUrl(pageUrl("terminal")); // a reload must not start another shell
+    openTaskTerminal(requestedTask, ["sh", "-c", DEFAULT_SHELL_SCRIPT]);
+  }, [requestedTask?.id]);
   const container = query.get("container");
   useEffect(() => {
     if (!container) return;
-    replace(link("terminal"));
-    enter(query.get("name") ?? container, container, ["sh", "-c", BEST]);
+    replaceUrl(pageUrl("terminal"));
+    openTerminal(query.get("name") ?? container, container, ["sh", "-c", DEFAULT_SHELL_SCRIPT]);
   }, [container]);
 
-  const command = shell === OTHER ? other.split(/\s+/).filter(Boolean) : shell ? [shell] : ["sh", "-c", BEST];
+  const command =
+    shell === CUSTOM_COMMAND
+      ? customCommand.split(/\s+/).filter(Boolean)
+      : shell
+        ? [shell]
+        : ["sh", "-c", DEFAULT_SHELL_SCRIPT];
   const start = (event: Event): void => {
     event.preventDefault();
-    const chosen =
-      tasks.value.get(task) ?? [...tasks.value.values()].find((one) => runs(one) && one.service === service);
-    if (chosen) open(chosen, command);
+    const selected =
+      tasks.value.get(task) ??
+      [...tasks.value.values()].find((candidate) => hasRunningContainer(candidate) && candidate.service === service);
+    if (selected) openTaskTerminal(selected, command);
     else toast("No task of this service runs now.", true);
   };
   return (
     <div class="terminal">
-      <Head title="Terminal">
+      <PageHeader title="Terminal">
         <form class="actions" onSubmit={start}>
-          <Pick
+          <TaskSelector
             service={service}
             task={task}
-            all="Any task"
-            running
-            onPick={(service, task) => {
+            allTasksLabel="Any task"
+            runningOnly
+            onSelect={(service, task) => {
               setService(service);
               setTask(task);
             }}
@@ -87,35 +93,35 @@ export default function TerminalPage({ query }: PageProps) {
             {SHELLS.map((name) => (
               <option key={name}>{name}</option>
             ))}
-            <option value={OTHER}>Another program…</option>
+            <option value={CUSTOM_COMMAND}>Another program…</option>
           </select>
-          {shell === OTHER && (
+          {shell === CUSTOM_COMMAND && (
             <input
               aria-label="Program"
               placeholder="python3 -i"
-              value={other}
-              onInput={(event) => setOther(event.currentTarget.value)}
+              value={customCommand}
+              onInput={(event) => setCustomCommand(event.currentTarget.value)}
             />
           )}
           <button class="primary" disabled={!service || !command.length}>
             Open
           </button>
         </form>
-      </Head>
-      {shown.value ? (
-        <Screen session={shown.value} />
+      </PageHeader>
+      {activeSession.value ? (
+        <Screen session={activeSession.value} />
       ) : query.get("task") && connection.value.state === "waiting" ? null : (
-        <Empty title={query.get("task") ? "There is no such task" : "No terminal is open"}>
+        <EmptyState title={query.get("task") ? "There is no such task" : "No terminal is open"}>
           Choose a service whose container you want to look into.
-        </Empty>
+        </EmptyState>
       )}
     </div>
   );
 }
 
-const runs = (task: Task): boolean => task.state === "running" && task.container !== "";
+const hasRunningContainer = (task: Task): boolean => task.state === "running" && task.container !== "";
 
-function Screen({ session }: { session: Session }) {
+function Screen({ session }: { session: TerminalSession }) {
   const host = useRef<HTMLDivElement>(null);
   useEffect(() => {
     session.show(host.current!);
@@ -131,16 +137,16 @@ function Screen({ session }: { session: Session }) {
     <>
       <div class="terminal-bar">
         <div class="terminal-tabs">
-          {sessions.value.map((one) => (
-            <span key={one.element}>
+          {sessions.value.map((tab) => (
+            <span key={tab.element}>
               <button
                 class="quiet"
-                aria-current={one === session ? "true" : undefined}
-                onClick={() => (shown.value = one)}
+                aria-current={tab === session ? "true" : undefined}
+                onClick={() => (activeSession.value = tab)}
               >
-                {one.title}
+                {tab.title}
               </button>
-              <button class="quiet" aria-label={`Close the terminal of ${one.title}`} onClick={() => close(one)}>
+              <button class="quiet" aria-label={`Close the terminal of ${tab.title}`} onClick={() => close(tab)}>
                 <Icon name="close" size={14} />
               </button>
             </span>
@@ -158,26 +164,26 @@ function Screen({ session }: { session: Session }) {
       <div ref={host} class="terminal-host" />
       <p class="terminal-state" role="status">
         {state === "starting" ? (
-          <Mark tone="busy">Opening…</Mark>
+          <Status tone="busy">Opening…</Status>
         ) : state === "open" ? (
           <span class="hint">Ctrl+F6 leaves the terminal.</span>
         ) : (
-          <Mark tone={state.bad ? "bad" : "off"}>{state.over}</Mark>
+          <Status tone={state.failed ? "bad" : "off"}>{state.message}</Status>
         )}
       </p>
     </>
   );
 }
 
-async function copy(session: Session): Promise<void> {
+async function copy(session: TerminalSession): Promise<void> {
   const text = session.selection();
   if (!text) toast("Select something in the terminal first.");
-  else await navigator.clipboard.writeText(text).then(() => toast("Copied."), refused);
+  else await navigator.clipboard.writeText(text).then(() => toast("Copied."), reportClipboardDenied);
 }
 
-async function paste(session: Session): Promise<void> {
-  await navigator.clipboard.readText().then((text) => session.paste(text), refused);
+async function paste(session: TerminalSession): Promise<void> {
+  await navigator.clipboard.readText().then((text) => session.paste(text), reportClipboardDenied);
 }
 
-const refused = (): void =>
+const reportClipboardDenied = (): void =>
   toast("The browser does not let this page use the clipboard. Ctrl+C and Ctrl+V work.", true);

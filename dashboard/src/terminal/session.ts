@@ -3,48 +3,48 @@ import { signal } from "@preact/signals";
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import "@xterm/xterm/css/xterm.css";
-import { connect, get, send } from "../api";
-import { colours, letters } from "./look";
+import { openWebSocket, getJson, sendJson } from "../api";
+import { terminalTheme, terminalFontFamily } from "./theme";
 
-export type State = "starting" | "open" | { over: string; bad: boolean };
+export type TerminalState = "starting" | "open" | { message: string; failed: boolean };
 
 interface Exec {
   Running: boolean;
   ExitCode: number | null;
 }
 
-const SETTLED = 150; // ms; debounces window resizing
+const RESIZE_DEBOUNCE_MS = 150; // ms; debounces window resizing
 
-export class Session {
-  readonly state = signal<State>("starting");
+export class TerminalSession {
+  readonly state = signal<TerminalState>("starting");
   readonly element = document.createElement("div");
   private readonly terminal = new Terminal({
-    theme: colours(),
-    fontFamily: letters(),
+    theme: terminalTheme(),
+    fontFamily: terminalFontFamily(),
     fontSize: 13,
     scrollback: 10_000,
   });
   private readonly fit = new FitAddon();
   private socket: WebSocket | undefined;
-  private exec = "";
-  private sizing: ReturnType<typeof setTimeout> | undefined;
+  private execId = "";
+  private resizeTimer: ReturnType<typeof setTimeout> | undefined;
 
-  /** `leave` moves keyboard focus out of the terminal. */
+  /** `releaseFocus` moves keyboard focus out of the terminal. */
   constructor(
     readonly title: string,
     private readonly container: string,
     private readonly command: string[],
-    private readonly leave: () => void,
+    private readonly releaseFocus: () => void,
   ) {
     this.element.className = "terminal-screen";
     this.terminal.loadAddon(this.fit);
-    this.terminal.attachCustomKeyEventHandler((event) => this.key(event));
+    this.terminal.attachCustomKeyEventHandler((event) => this.handleKey(event));
     this.terminal.onData((text) => this.input(new TextEncoder().encode(text)));
     this.terminal.onBinary((text) => this.input(Uint8Array.from(text, (char) => char.charCodeAt(0))));
-    this.terminal.parser.registerCsiHandler({ final: "n" }, ([what]) => this.report(what));
+    this.terminal.parser.registerCsiHandler({ final: "n" }, ([code]) => this.reportCursorPosition(code));
     this.terminal.onResize(() => {
-      clearTimeout(this.sizing);
-      this.sizing = setTimeout(() => void this.resize(), SETTLED);
+      clearTimeout(this.resizeTimer);
+      this.resizeTimer = setTimeout(() => void this.resize(), RESIZE_DEBOUNCE_MS);
     });
   }
 
@@ -54,7 +54,7 @@ export class Session {
     if (!this.terminal.element) this.terminal.open(this.element);
     this.measure();
     this.terminal.focus();
-    if (!this.exec && this.state.peek() === "starting") void this.start();
+    if (!this.execId && this.state.peek() === "starting") void this.start();
   }
 
   measure(): void {
@@ -62,7 +62,7 @@ export class Session {
   }
 
   close(): void {
-    clearTimeout(this.sizing);
+    clearTimeout(this.resizeTimer);
     this.end("", false);
     this.socket?.close();
     this.terminal.dispose();
@@ -82,7 +82,7 @@ export class Session {
     const { rows, cols } = this.terminal;
     let socket: WebSocket;
     try {
-      const made = await send<{ Id: string }>("POST", `/containers/${encodeURIComponent(this.container)}/exec`, {
+      const created = await sendJson<{ Id: string }>("POST", `/containers/${encodeURIComponent(this.container)}/exec`, {
         Cmd: this.command,
         Tty: true,
         AttachStdin: true,
@@ -91,8 +91,8 @@ export class Session {
         Env: ["TERM=xterm-256color"],
         ConsoleSize: [rows, cols],
       });
-      this.exec = made.Id;
-      socket = this.socket = await connect(`/dashboard/exec/${this.exec}`);
+      this.execId = created.Id;
+      socket = this.socket = await openWebSocket(`/dashboard/exec/${this.execId}`);
     } catch (error) {
       this.end(error instanceof Error ? error.message : String(error), true);
       return;
@@ -103,7 +103,7 @@ export class Session {
       void this.resize();
     };
     socket.onmessage = ({ data }) => this.output(data as ArrayBuffer | string);
-    socket.onclose = () => void this.closed();
+    socket.onclose = () => void this.onSocketClosed();
   }
 
   private input(data: Uint8Array<ArrayBuffer>): void {
@@ -114,8 +114,8 @@ export class Session {
    * Responds to a cursor position query. BusyBox's shell mistakes 1;5 for the start of a key sequence and drops text
    * pasted after it, so the row gets a leading zero (01;5), which is equivalent.
    */
-  private report(what: unknown): boolean {
-    if (what !== 6) return false;
+  private reportCursorPosition(code: unknown): boolean {
+    if (code !== 6) return false;
     const { cursorX, cursorY } = this.terminal.buffer.active;
     this.input(new TextEncoder().encode(`\x1b[0${cursorY + 1};${cursorX + 1}R`));
     return true;
@@ -132,18 +132,18 @@ export class Session {
   private async resize(): Promise<void> {
     if (this.state.peek() !== "open") return;
     const { rows, cols } = this.terminal;
-    await send("POST", `/exec/${this.exec}/resize?h=${rows}&w=${cols}`).catch(() => undefined); // the process may have just exited
+    await sendJson("POST", `/exec/${this.execId}/resize?h=${rows}&w=${cols}`).catch(() => undefined); // the process may have just exited
   }
 
   /** Inspects the exec to find out why the socket closed, which the socket does not report. */
-  private async closed(): Promise<void> {
-    const found = await get<Exec>(`/exec/${this.exec}/json`).catch(() => null);
-    if (!found || found.Running) this.end("The connection is lost. What ran in the terminal may run on.", true);
-    else this.end(`The program has ended with exit code ${found.ExitCode ?? 0}.`, false);
+  private async onSocketClosed(): Promise<void> {
+    const exec = await getJson<Exec>(`/exec/${this.execId}/json`).catch(() => null);
+    if (!exec || exec.Running) this.end("The connection is lost. What ran in the terminal may run on.", true);
+    else this.end(`The program has ended with exit code ${exec.ExitCode ?? 0}.`, false);
   }
 
-  private end(over: string, bad: boolean): void {
-    this.state.value = { over, bad };
+  private end(message: string, failed: boolean): void {
+    this.state.value = { message, failed };
     this.terminal.options.disableStdin = true;
     this.terminal.options.cursorBlink = false;
   }
@@ -152,11 +152,11 @@ export class Session {
    * Returns false for keys that the terminal must not handle: copy, paste, and the shortcut that lets keyboard users
    * move focus away.
    */
-  private key(event: KeyboardEvent): boolean {
+  private handleKey(event: KeyboardEvent): boolean {
     const pressed = event.type === "keydown";
     const control = event.ctrlKey && !event.altKey;
     if (control && event.key === "F6") {
-      if (pressed) this.leave();
+      if (pressed) this.releaseFocus();
       event.preventDefault();
       return false;
     }

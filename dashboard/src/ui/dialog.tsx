@@ -15,11 +15,11 @@ export function Dialog({ title, onClose, children, wide = false }: Props) {
   const heading = useId();
   useEffect(() => {
     const dialog = element.current;
-    const before = document.activeElement;
+    const previousFocus = document.activeElement;
     dialog?.showModal();
     return () => {
       dialog?.close();
-      if (before instanceof HTMLElement) before.focus();
+      if (previousFocus instanceof HTMLElement) previousFocus.focus();
     };
   }, []);
   return (
@@ -33,7 +33,7 @@ export function Dialog({ title, onClose, children, wide = false }: Props) {
       }}
       onMouseDown={(event) => event.target === element.current && onClose()}
     >
-      <div class="sheet">
+      <div class="dialog-body">
         <h2 id={heading}>{title}</h2>
         {children}
       </div>
@@ -41,39 +41,39 @@ export function Dialog({ title, onClose, children, wide = false }: Props) {
   );
 }
 
-interface Question {
+interface Confirmation {
   title: string;
   text: ComponentChildren;
   action: string; // label of the confirm button, naming the action
   danger?: boolean;
 }
 
-const question = signal<(Question & { answer: (yes: boolean) => void }) | null>(null);
+const pendingConfirmation = signal<(Confirmation & { respond: (confirmed: boolean) => void }) | null>(null);
 
-/** Asks the user to confirm an irreversible action: `if (await ask({...})) …`. */
-export function ask(asked: Question): Promise<boolean> {
+/** Asks the user to confirm an irreversible action: `if (await askConfirmation({...})) …`. */
+export function askConfirmation(confirmation: Confirmation): Promise<boolean> {
   return new Promise((resolve) => {
-    question.value = {
-      ...asked,
-      answer: (yes) => {
-        question.value = null;
-        resolve(yes);
+    pendingConfirmation.value = {
+      ...confirmation,
+      respond: (confirmed) => {
+        pendingConfirmation.value = null;
+        resolve(confirmed);
       },
     };
   });
 }
 
-/** Renders the confirmation dialog for `ask`. The frame mounts it once. */
-export function Questions() {
-  const asked = question.value;
-  if (!asked) return null;
+/** Renders the confirmation dialog for `askConfirmation`. The frame mounts it once. */
+export function ConfirmationDialog() {
+  const confirmation = pendingConfirmation.value;
+  if (!confirmation) return null;
   return (
-    <Dialog title={asked.title} onClose={() => asked.answer(false)}>
-      <div class="text">{asked.text}</div>
+    <Dialog title={confirmation.title} onClose={() => confirmation.respond(false)}>
+      <div class="text">{confirmation.text}</div>
       <div class="actions end">
-        <button onClick={() => asked.answer(false)}>Cancel</button>
-        <button class={asked.danger ? "danger" : "primary"} onClick={() => asked.answer(true)}>
-          {asked.action}
+        <button onClick={() => confirmation.respond(false)}>Cancel</button>
+        <button class={confirmation.danger ? "danger" : "primary"} onClick={() => confirmation.respond(true)}>
+          {confirmation.action}
         </button>
       </div>
     </Dialog>

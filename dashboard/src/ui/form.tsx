@@ -6,7 +6,7 @@ interface Props {
   action: string;
   danger?: boolean;
   /** Whether the form can be submitted. */
-  ready?: boolean;
+  canSubmit?: boolean;
   /** Performs the action. If it throws, the form stays open and shows the error. */
   submit: () => Promise<void>;
   onCancel?: () => void;
@@ -14,25 +14,25 @@ interface Props {
 }
 
 /** Renders a form that shows errors inline and prevents double submission. */
-export function Form({ action, danger = false, ready = true, submit, onCancel, children }: Props) {
+export function Form({ action, danger = false, canSubmit = true, submit, onCancel, children }: Props) {
   const [busy, setBusy] = useState(false);
-  const [failed, setFailed] = useState("");
-  const send = async (event: SubmitEvent): Promise<void> => {
+  const [error, setError] = useState("");
+  const onSubmit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     setBusy(true);
-    setFailed("");
+    setError("");
     try {
       await submit();
     } catch (error) {
-      setFailed(error instanceof Error ? error.message : String(error));
+      setError(error instanceof Error ? error.message : String(error));
     }
     setBusy(false);
   };
   return (
-    <form class="form" onSubmit={(event) => void send(event)}>
+    <form class="form" onSubmit={(event) => void onSubmit(event)}>
       {children}
-      <p class="failed" role="alert">
-        {failed}
+      <p class="error-text" role="alert">
+        {error}
       </p>
       <div class="actions end">
         {onCancel && (
@@ -40,7 +40,7 @@ export function Form({ action, danger = false, ready = true, submit, onCancel, c
             Cancel
           </button>
         )}
-        <button class={danger ? "danger" : "primary"} disabled={busy || !ready}>
+        <button class={danger ? "danger" : "primary"} disabled={busy || !canSubmit}>
           {action}
         </button>
       </div>

@@ -1,6 +1,16 @@
 /** Renders usage of a limited resource as a thin bar. `value` is null while unknown. */
-export function Meter({ label, value, of, text }: { label: string; value: number | null; of: number; text: string }) {
-  const share = value === null || !of ? 0 : Math.min(value / of, 1);
+export function Meter({
+  label,
+  value,
+  capacity,
+  text,
+}: {
+  label: string;
+  value: number | null;
+  capacity: number;
+  text: string;
+}) {
+  const share = value === null || !capacity ? 0 : Math.min(value / capacity, 1);
   return (
     <span class="meter" role="img" aria-label={`${label}: ${value === null ? "not known" : text}`} title={text}>
       {label}

@@ -1,15 +1,15 @@
 import type { ComponentChildren } from "preact";
-import { Mark, type Tone } from "./mark";
-import { Next } from "./next";
+import { Status, type Tone } from "./status";
+import { SuggestedFix } from "./suggested-fix";
 
 /** Renders a problem with the page's object, its cause and the suggested fix. */
-export function Notice({ tone, next, children }: { tone: Tone; next?: string; children: ComponentChildren }) {
+export function Notice({ tone, fix, children }: { tone: Tone; fix?: string; children: ComponentChildren }) {
   return (
     <div class={`notice ${tone}`}>
-      <Mark tone={tone} />
+      <Status tone={tone} />
       <div>
         <p>{children}</p>
-        {next && <Next step={next} />}
+        {fix && <SuggestedFix step={fix} />}
       </div>
     </div>
   );

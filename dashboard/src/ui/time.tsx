@@ -6,32 +6,32 @@ setInterval(() => {
   if (!document.hidden) now.value = Date.now() / 1000;
 }, 5000);
 
-const STEPS: [number, string][] = [
+const DURATION_UNITS: [number, string][] = [
   [86400, "d"],
   [3600, "h"],
   [60, "m"],
 ];
 
 /** Formats a duration as `5 m`, `3 h` or `12 d`. */
-export function duration(seconds: number): string {
-  for (const [size, unit] of STEPS) if (seconds >= size) return `${Math.floor(seconds / size)} ${unit}`;
+export function formatDuration(seconds: number): string {
+  for (const [size, unit] of DURATION_UNITS) if (seconds >= size) return `${Math.floor(seconds / size)} ${unit}`;
   return seconds < 10 ? "now" : `${Math.floor(seconds)} s`;
 }
 
-const exact = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+const dateTimeFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
 /** Renders a Unix timestamp as an absolute time. Used for future times. */
-export function At({ time }: { time: number }) {
+export function AbsoluteTime({ time }: { time: number }) {
   const date = new Date(time * 1000);
-  return <time dateTime={date.toISOString()}>{exact.format(date)}</time>;
+  return <time dateTime={date.toISOString()}>{dateTimeFormat.format(date)}</time>;
 }
 
 /** Renders a Unix timestamp as a relative time, with the exact time in a tooltip. */
-export function Ago({ at }: { at: number }) {
+export function RelativeTime({ at }: { at: number }) {
   const date = new Date(at * 1000);
   return (
-    <time dateTime={date.toISOString()} title={exact.format(date)}>
-      {duration(now.value - at)}
+    <time dateTime={date.toISOString()} title={dateTimeFormat.format(date)}>
+      {formatDuration(now.value - at)}
     </time>
   );
 }

@@ -1,6 +1,6 @@
 import { signal } from "@preact/signals";
 import { Icon } from "./icon";
-import { Mark } from "./mark";
+import { Status } from "./status";
 
 interface Toast {
   id: number;
@@ -9,7 +9,7 @@ interface Toast {
 }
 
 const toasts = signal<Toast[]>([]);
-let last = 0;
+let lastId = 0;
 
 const remove = (id: number): void => {
   toasts.value = toasts.value.filter((toast) => toast.id !== id);
@@ -17,19 +17,22 @@ const remove = (id: number): void => {
 
 /** Shows a toast. Error toasts stay until they are dismissed. */
 export function toast(text: string, failed = false): void {
-  const id = ++last;
+  const id = ++lastId;
   toasts.value = [...toasts.value.slice(-3), { id, text, failed }];
   if (!failed) setTimeout(() => remove(id), 5000);
 }
 
 /**
- * Runs `action`, shows the outcome in a toast and returns whether it succeeded. `done` is the success message, or a
+ * Runs `action`, shows the outcome in a toast and returns whether it succeeded. `successMessage` is the success message, or a
  * function that builds it from the result.
  */
-export async function act<T>(action: () => Promise<T>, done: string | ((answer: T) => string)): Promise<boolean> {
+export async function runWithToast<T>(
+  action: () => Promise<T>,
+  successMessage: string | ((result: T) => string),
+): Promise<boolean> {
   try {
-    const answer = await action();
-    toast(typeof done === "string" ? done : done(answer));
+    const result = await action();
+    toast(typeof successMessage === "string" ? successMessage : successMessage(result));
     return true;
   } catch (error) {
     toast(error instanceof Error ? error.message : String(error), true);
@@ -42,7 +45,7 @@ export function Toasts() {
     <div class="toasts" role="status" aria-live="polite">
       {toasts.value.map(({ id, text, failed }) => (
         <div key={id} class="toast">
-          <Mark tone={failed ? "bad" : "good"} />
+          <Status tone={failed ? "bad" : "good"} />
           <p>{text}</p>
           <button class="quiet" aria-label="Close this message" onClick={() => remove(id)}>
             <Icon name="close" size={16} />

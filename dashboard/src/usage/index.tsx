@@ -1,19 +1,19 @@
-import { connection, nodes, present, services } from "../live";
+import { connection, nodes, currentTasksByService, services } from "../live";
 import type { PageProps } from "../pages";
-import { link } from "../router";
+import { pageUrl } from "../router";
 import { Chart } from "../ui/chart";
-import { Choice } from "../ui/choice";
-import { Empty } from "../ui/empty";
-import { Filter, matches, sought } from "../ui/filter";
-import { Head } from "../ui/head";
-import { size } from "../ui/units";
-import { LEAST, NodeCharts, cores } from "./charts";
-import { useUsage } from "./follow";
-import { CPU, type Figure, MEMORY } from "./history";
-import { Days } from "./days";
+import { SegmentedControl } from "../ui/segmented-control";
+import { EmptyState } from "../ui/empty-state";
+import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { PageHeader } from "../ui/page-header";
+import { formatBytes } from "../ui/units";
+import { MIN_SCALE, NodeCharts, formatCores } from "./charts";
+import { useUsage } from "./use-usage";
+import { CPU, type Metric, MEMORY } from "./buffer";
+import { HistoryCharts } from "./history-charts";
 import "./usage.css";
 
-const MOST = 60; // maximum charts displayed; search finds the rest
+const MAX_CHARTS = 60; // maximum charts displayed; search finds the rest
 
 interface Item {
   id: string;
@@ -23,92 +23,98 @@ interface Item {
   ids: string[];
 }
 
-function items(by: string): Item[] {
-  if (by === "nodes")
+function items(grouping: string): Item[] {
+  if (grouping === "nodes")
     return [...nodes.value.values()].map(({ id, name }) => ({
       id,
       name,
-      href: link("nodes", id),
+      href: pageUrl("nodes", id),
       kind: "nodes",
       ids: [id],
     }));
   return [...services.value.values()].map(({ id, name }) => ({
     id,
     name,
-    href: link("services", id),
+    href: pageUrl("services", id),
     kind: "tasks",
-    ids: (present.value.get(id) ?? []).map((task) => task.id),
+    ids: (currentTasksByService.value.get(id) ?? []).map((task) => task.id),
   }));
 }
 
 /** Renders a chart for each service or node, highest usage first. */
-function Each({ by, figure }: { by: string; figure: Figure }) {
+function LiveCharts({ grouping, metric }: { grouping: string; metric: Metric }) {
   const usage = useUsage();
-  const now = ({ kind, ids }: Item): number => ids.reduce((sum, id) => sum + (usage.last(kind, id, figure) ?? 0), 0);
-  const found = items(by)
-    .filter(({ name }) => matches(sought(), name))
-    .map((item) => ({ item, used: now(item) }))
+  const currentUsage = ({ kind, ids }: Item): number =>
+    ids.reduce((sum, id) => sum + (usage.latest(kind, id, metric) ?? 0), 0);
+  const ranked = items(grouping)
+    .filter(({ name }) => matchesSearch(searchText(), name))
+    .map((item) => ({ item, used: currentUsage(item) }))
     .sort((a, b) => b.used - a.used);
-  if (!found.length) return <Empty title="Nothing matches" />;
+  if (!ranked.length) return <EmptyState title="Nothing matches" />;
   return (
-    <div class="usage-each">
-      {found.slice(0, MOST).map(({ item }) => (
+    <div class="usage-charts">
+      {ranked.slice(0, MAX_CHARTS).map(({ item }) => (
         <a key={item.id} href={item.href}>
           <Chart
             title={item.name}
-            points={usage.sums(item.kind, item.ids, figure)}
-            show={figure === CPU ? cores : size}
-            least={LEAST[figure]}
+            points={usage.sums(item.kind, item.ids, metric)}
+            format={metric === CPU ? formatCores : formatBytes}
+            minScale={MIN_SCALE[metric]}
           />
         </a>
       ))}
-      {found.length > MOST && <p class="hint">The {MOST} that use most. Search for others.</p>}
+      {ranked.length > MAX_CHARTS && <p class="hint">The {MAX_CHARTS} that use most. Search for others.</p>}
     </div>
   );
 }
 
 export default function Usage({ query }: PageProps) {
-  if (connection.value.state === "waiting") return <Head title="Usage" />;
-  const all = [...nodes.value.values()];
-  const [by, days] = [query.get("of") ?? "", query.get("since") ?? ""];
-  const figure = query.get("figure") === "memory" ? MEMORY : CPU;
-  const sum = (figure: "cpus" | "memory"): number => all.reduce((total, node) => total + node[figure], 0);
+  if (connection.value.state === "waiting") return <PageHeader title="Usage" />;
+  const allNodes = [...nodes.value.values()];
+  const [grouping, days] = [query.get("of") ?? "", query.get("since") ?? ""];
+  const metric = query.get("figure") === "memory" ? MEMORY : CPU;
+  const sum = (metric: "cpus" | "memory"): number => allNodes.reduce((total, node) => total + node[metric], 0);
   return (
     <>
-      <Head title="Usage">
-        <Choice
+      <PageHeader title="Usage">
+        <SegmentedControl
           label="Since when"
           name="since"
-          of={[
+          options={[
             ["", "Now"],
             ["day", "Day"],
             ["week", "Week"],
           ]}
         />
-        <Choice
+        <SegmentedControl
           label="Of what"
           name="of"
-          of={[
+          options={[
             ["", "Services"],
             ["nodes", "Nodes"],
           ]}
         />
-        <Choice
+        <SegmentedControl
           label="Which figure"
           name="figure"
-          of={[
+          options={[
             ["", "CPU"],
             ["memory", "Memory"],
           ]}
         />
-        <Filter label="Search" />
-      </Head>
+        <SearchField label="Search" />
+      </PageHeader>
       {days ? (
-        <Days key={days} of={by === "nodes" ? "Nodes" : "Services"} figure={figure} days={days === "day" ? 1 : 7} />
+        <HistoryCharts
+          key={days}
+          kind={grouping === "nodes" ? "Nodes" : "Services"}
+          metric={metric}
+          days={days === "day" ? 1 : 7}
+        />
       ) : (
         <>
-          <NodeCharts nodes={all.map((node) => node.id)} cpus={sum("cpus")} memory={sum("memory")} />
-          <Each by={by} figure={figure} />
+          <NodeCharts nodes={allNodes.map((node) => node.id)} cpus={sum("cpus")} memory={sum("memory")} />
+          <LiveCharts grouping={grouping} metric={metric} />
         </>
       )}
     </>

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { type Volume, judged, local, merged, newest } from "./cluster";
+import { type Volume, volumeHealth, localVolume, mergeVolumes, newestSnapshotTime } from "./cluster";
 
 const data: Volume = {
   Name: "shop_data",
@@ -13,28 +13,30 @@ const data: Volume = {
   ],
 };
 
-test("the most important comes first", () => {
-  const words = (change: Partial<Volume>): string => {
-    const { tone, word, why } = judged({ ...data, ...change });
-    return `${tone} ${word}: ${why}`;
+test("the most important condition determines the status", () => {
+  const describeHealth = (change: Partial<Volume>): string => {
+    const { tone, label, reason } = volumeHealth({ ...data, ...change });
+    return `${tone} ${label}: ${reason}`;
   };
   const Aside = [{ Node: "db2", Name: "shop_data.before-2" }];
   const Trouble = "no other node can have a copy";
   const Nodes = [{ Name: "db1", State: "down" }];
-  expect(words({})).toBe("good copied: ");
-  expect(words({ Aside })).toBe("warn set aside: data of an earlier home: shop_data.before-2 on db2");
-  expect(words({ Aside, Copies: data.Copies!.slice(1) })).toBe("busy being copied: 1 of 2 copies");
-  expect(words({ Aside, Trouble })).toBe(`warn troubled: ${Trouble}`);
-  expect(words({ Trouble, Moving: "db2", Closed: true })).toBe("busy moves to db2: its services wait for the rest");
-  expect(words({ Trouble, Nodes })).toBe("bad away: its node db1 is down");
+  expect(describeHealth({})).toBe("good copied: ");
+  expect(describeHealth({ Aside })).toBe("warn set aside: data of an earlier home: shop_data.before-2 on db2");
+  expect(describeHealth({ Aside, Copies: data.Copies!.slice(1) })).toBe("busy being copied: 1 of 2 copies");
+  expect(describeHealth({ Aside, Trouble })).toBe(`warn troubled: ${Trouble}`);
+  expect(describeHealth({ Trouble, Moving: "db2", Closed: true })).toBe(
+    "busy moves to db2: its services wait for the rest",
+  );
+  expect(describeHealth({ Trouble, Nodes })).toBe("bad away: its node db1 is down");
 });
 
-test("volumes of this node that the managers do not know are there, too", () => {
-  expect(merged([data], ["shop_data", "new"], "db1")).toEqual([data, local("new", "db1")]);
-  expect(judged(local("new", "db1")).word).toBe("there");
+test("local volumes unknown to the managers are included", () => {
+  expect(mergeVolumes([data], ["shop_data", "new"], "db1")).toEqual([data, localVolume("new", "db1")]);
+  expect(volumeHealth(localVolume("new", "db1")).label).toBe("there");
 });
 
-test("the newest copy counts", () => {
-  expect(newest(data)).toBe(Date.UTC(2026, 0, 1, 0, 1) / 1000);
-  expect(newest(local("new", "db1"))).toBeUndefined();
+test("the snapshot time is that of the newest replica", () => {
+  expect(newestSnapshotTime(data)).toBe(Date.UTC(2026, 0, 1, 0, 1) / 1000);
+  expect(newestSnapshotTime(localVolume("new", "db1"))).toBeUndefined();
 });

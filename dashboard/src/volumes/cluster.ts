@@ -1,8 +1,8 @@
 /** API types and pure status helpers for the volumes of all nodes, as the managers report them. */
-import type { Tone } from "../ui/mark";
-import { count } from "../ui/units";
+import type { Tone } from "../ui/status";
+import { formatCount } from "../ui/units";
 
-export interface Copy {
+export interface Replica {
   Node: string;
   State: string; // state of the node
   Taken: string | null; // null while the first snapshot is being replicated
@@ -17,7 +17,7 @@ export interface Volume {
   HomeID?: string; // node names are not unique
   Size?: number;
   Wanted?: number; // desired number of replicas
-  Copies?: Copy[];
+  Copies?: Replica[];
   Aside?: { Node: string; Name: string }[];
   Moving?: string;
   Closed?: boolean;
@@ -28,7 +28,7 @@ export interface Volume {
 }
 
 /** Returns the entry for a volume that only this node knows about so far. */
-export const local = (Name: string, node: string): Volume => ({
+export const localVolume = (Name: string, node: string): Volume => ({
   Name,
   Home: "",
   Nodes: [{ Name: node, State: "ready" }],
@@ -36,41 +36,46 @@ export const local = (Name: string, node: string): Volume => ({
 });
 
 /** Returns the cluster's volumes plus the local volumes that the managers do not know about. */
-export function merged(cluster: readonly Volume[], here: readonly string[], node: string): Volume[] {
+export function mergeVolumes(cluster: readonly Volume[], localNames: readonly string[], node: string): Volume[] {
   const known = new Set(cluster.map(({ Name }) => Name));
-  return [...cluster, ...here.filter((name) => !known.has(name)).map((name) => local(name, node))];
+  return [...cluster, ...localNames.filter((name) => !known.has(name)).map((name) => localVolume(name, node))];
 }
 
-export const seconds = (time: string): number => Date.parse(time) / 1000;
+export const toUnixSeconds = (time: string): number => Date.parse(time) / 1000;
 
 /** Returns the time of the newest replica's snapshot, in Unix seconds. */
-export function newest({ Copies = [] }: Volume): number | undefined {
-  const times = Copies.flatMap(({ Taken }) => (Taken ? [seconds(Taken)] : []));
+export function newestSnapshotTime({ Copies = [] }: Volume): number | undefined {
+  const times = Copies.flatMap(({ Taken }) => (Taken ? [toUnixSeconds(Taken)] : []));
   return times.length ? Math.max(...times) : undefined;
 }
 
-export interface Judged {
+export interface VolumeHealth {
   tone: Tone;
-  word: string;
-  why: string;
+  label: string;
+  reason: string;
 }
 
 /** Returns the volume's status. The most important condition takes precedence. */
-export function judged(volume: Volume): Judged {
+export function volumeHealth(volume: Volume): VolumeHealth {
   const { Home, Nodes, Wanted = 0, Copies = [], Aside = [], Moving, Closed, Note, Trouble } = volume;
-  const home = Nodes.find(({ Name }) => Name === Home);
-  const there = Copies.filter(({ Taken }) => Taken).length;
-  if (home && home.State !== "ready") return { tone: "bad", word: "away", why: `its node ${Home} is ${home.State}` };
+  const primary = Nodes.find(({ Name }) => Name === Home);
+  const readyReplicas = Copies.filter(({ Taken }) => Taken).length;
+  if (primary && primary.State !== "ready")
+    return { tone: "bad", label: "away", reason: `its node ${Home} is ${primary.State}` };
   if (Moving) {
-    const why = Closed ? "its services wait for the rest" : Trouble || "its services run meanwhile";
-    return { tone: "busy", word: `moves to ${Moving}`, why };
+    const reason = Closed ? "its services wait for the rest" : Trouble || "its services run meanwhile";
+    return { tone: "busy", label: `moves to ${Moving}`, reason };
   }
-  if (Trouble || Note) return { tone: "warn", word: "troubled", why: Trouble || Note || "" };
-  if (there < Wanted)
-    return { tone: "busy", word: "being copied", why: `${there} of ${count(Wanted, "copy", "copies")}` };
+  if (Trouble || Note) return { tone: "warn", label: "troubled", reason: Trouble || Note || "" };
+  if (readyReplicas < Wanted)
+    return {
+      tone: "busy",
+      label: "being copied",
+      reason: `${readyReplicas} of ${formatCount(Wanted, "copy", "copies")}`,
+    };
   if (Aside.length) {
     const names = Aside.map(({ Name, Node }) => `${Name} on ${Node}`).join(", ");
-    return { tone: "warn", word: "set aside", why: `data of an earlier home: ${names}` };
+    return { tone: "warn", label: "set aside", reason: `data of an earlier home: ${names}` };
   }
-  return { tone: "good", word: Wanted ? "copied" : "there", why: "" };
+  return { tone: "good", label: Wanted ? "copied" : "there", reason: "" };
 }

@@ -1,105 +1,114 @@
 import { useState } from "preact/hooks";
-import { send } from "../api";
-import { go, link } from "../router";
-import { can, session } from "../session";
-import { ask } from "../ui/dialog";
-import { Facts } from "../ui/facts";
-import { Head } from "../ui/head";
-import { Mark } from "../ui/mark";
+import { sendJson } from "../api";
+import { navigate, pageUrl } from "../router";
+import { canCall, session } from "../session";
+import { askConfirmation } from "../ui/dialog";
+import { PropertyList } from "../ui/property-list";
+import { PageHeader } from "../ui/page-header";
+import { Status } from "../ui/status";
 import { Notice } from "../ui/notice";
 import { Table } from "../ui/table";
-import { Ago } from "../ui/time";
-import { act } from "../ui/toast";
-import { size } from "../ui/units";
-import { type User, Users } from "../ui/users";
-import { type Copy, type Volume, judged, seconds } from "./cluster";
-import { BackUp, Move } from "./dialogs";
-import { PATH } from "./follow";
+import { RelativeTime } from "../ui/time";
+import { runWithToast } from "../ui/toast";
+import { formatBytes } from "../ui/units";
+import { type Consumer, ConsumerList } from "../ui/consumer-list";
+import { type Replica, type Volume, volumeHealth, toUnixSeconds } from "./cluster";
+import { BackupDialog, MoveVolumeDialog } from "./dialogs";
+import { VOLUMES_PATH } from "./use-volumes";
 
 interface Props {
   volume: Volume;
-  users: readonly User[];
-  again: () => Promise<void>;
+  consumers: readonly Consumer[];
+  reload: () => Promise<void>;
 }
 
 /** Removes a volume from all nodes. A volume that exists only on this node is removed directly. */
 async function remove({ Name, Home, Nodes }: Volume): Promise<boolean> {
-  const isHere = !Home && Nodes.length === 1 && Nodes[0]?.Name === session.value?.server;
-  const text = `All its files are lost${isHere ? "" : ", on all nodes, with its copies"}. Backups stay.`;
-  if (!(await ask({ title: `Remove volume ${Name}?`, text, action: "Remove", danger: true }))) return false;
-  const path = isHere ? "/volumes" : PATH;
-  return act(() => send("DELETE", `${path}/${encodeURIComponent(Name)}`), `${Name} is removed.`);
+  const isLocalOnly = !Home && Nodes.length === 1 && Nodes[0]?.Name === session.value?.server;
+  const text = `All its files are lost${isLocalOnly ? "" : ", on all nodes, with its copies"}. Backups stay.`;
+  if (!(await askConfirmation({ title: `Remove volume ${Name}?`, text, action: "Remove", danger: true }))) return false;
+  const path = isLocalOnly ? "/volumes" : VOLUMES_PATH;
+  return runWithToast(() => sendJson("DELETE", `${path}/${encodeURIComponent(Name)}`), `${Name} is removed.`);
 }
 
-export function Detail({ volume, users, again }: Props) {
+export function VolumeDetail({ volume, consumers, reload }: Props) {
   const [open, setOpen] = useState<"move" | "backup" | "">("");
-  const { tone, word, why } = judged(volume);
+  const { tone, label, reason } = volumeHealth(volume);
   const { Name, Home, HomeID, Nodes, Size, Wanted, Copies = [], BackedUp, Target, Moving, Closed } = volume;
-  const isThere = Nodes.some((node) => node.Name === Home && node.State === "ready");
+  const isPrimaryReady = Nodes.some((node) => node.Name === Home && node.State === "ready");
   const close = (): void => {
     setOpen("");
-    void again();
+    void reload();
   };
-  const stay = (): Promise<boolean> =>
-    act(() => send("POST", `${PATH}/${encodeURIComponent(Name)}/move`, { Node: HomeID }), `${Name} stays on ${Home}.`);
+  const cancelMove = (): Promise<boolean> =>
+    runWithToast(
+      () => sendJson("POST", `${VOLUMES_PATH}/${encodeURIComponent(Name)}/move`, { Node: HomeID }),
+      `${Name} stays on ${Home}.`,
+    );
   const removeAll = async (): Promise<void> => {
-    if (await remove(volume)) go(link("volumes"));
+    if (await remove(volume)) navigate(pageUrl("volumes"));
   };
   return (
     <>
-      <Head title={Name} above={[{ title: "Volumes", href: link("volumes") }]} note={<Mark tone={tone}>{word}</Mark>}>
-        {isThere && can(`POST ${PATH}/{name}/move`) && (
-          <button onClick={() => (Moving ? void stay().then(again) : setOpen("move"))}>
+      <PageHeader
+        title={Name}
+        breadcrumbs={[{ title: "Volumes", href: pageUrl("volumes") }]}
+        note={<Status tone={tone}>{label}</Status>}
+      >
+        {isPrimaryReady && canCall(`POST ${VOLUMES_PATH}/{name}/move`) && (
+          <button onClick={() => (Moving ? void cancelMove().then(reload) : setOpen("move"))}>
             {Moving ? "Stay" : "Move"}
           </button>
         )}
-        {can("POST /shoal/v1/volumes/backup") && <button onClick={() => setOpen("backup")}>Back up</button>}
-        {!users.length && can(`DELETE ${PATH}/{name}`) && <button onClick={() => void removeAll()}>Remove</button>}
-      </Head>
-      {why && <Notice tone={tone}>{why}</Notice>}
-      <Facts
-        of={[
+        {canCall("POST /shoal/v1/volumes/backup") && <button onClick={() => setOpen("backup")}>Back up</button>}
+        {!consumers.length && canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
+          <button onClick={() => void removeAll()}>Remove</button>
+        )}
+      </PageHeader>
+      {reason && <Notice tone={tone}>{reason}</Notice>}
+      <PropertyList
+        items={[
           ["Home", Home],
           ["Nodes", !Home && Nodes.map((node) => node.Name).join(", ")],
           ["Moves to", Moving && `${Moving}${Closed ? ", its services wait" : ""}`],
-          ["Size", Size ? size(Size) : ""],
-          ["Last backup", BackedUp ? <Ago at={seconds(BackedUp)} /> : Target ? "none yet" : ""],
+          ["Size", Size ? formatBytes(Size) : ""],
+          ["Last backup", BackedUp ? <RelativeTime at={toUnixSeconds(BackedUp)} /> : Target ? "none yet" : ""],
           ["Backups go to", Target],
-          ["Used by", <Users of={users} />],
+          ["Used by", <ConsumerList consumers={consumers} />],
         ]}
       />
-      {Boolean(Wanted || Copies.length) && <CopyTable of={Copies} wanted={Wanted ?? 0} />}
-      <Former volume={volume} again={again} />
-      {open === "move" && <Move volume={volume} onClose={close} />}
-      {open === "backup" && <BackUp volume={volume} onClose={close} />}
+      {Boolean(Wanted || Copies.length) && <ReplicaTable replicas={Copies} desired={Wanted ?? 0} />}
+      <FormerPrimaryData volume={volume} reload={reload} />
+      {open === "move" && <MoveVolumeDialog volume={volume} onClose={close} />}
+      {open === "backup" && <BackupDialog volume={volume} onClose={close} />}
     </>
   );
 }
 
-function CopyTable({ of, wanted }: { of: readonly Copy[]; wanted: number }) {
-  const there = of.filter(({ Taken }) => Taken).length;
+function ReplicaTable({ replicas, desired }: { replicas: readonly Replica[]; desired: number }) {
+  const readyReplicas = replicas.filter(({ Taken }) => Taken).length;
   return (
     <section>
-      <div class="section-head">
-        <h2>{`${there} of ${wanted} copies`}</h2>
+      <div class="section-header">
+        <h2>{`${readyReplicas} of ${desired} copies`}</h2>
       </div>
-      {of.length > 0 && (
+      {replicas.length > 0 && (
         <Table
           label="Copies"
-          rows={of}
-          id={({ Node }) => Node}
+          rows={replicas}
+          rowKey={({ Node }) => Node}
           columns={[
             { title: "Node", width: "40%", cell: ({ Node }) => Node },
             {
               title: "State",
               cell: ({ State, Taken }) =>
                 State !== "ready" ? (
-                  <Mark tone="bad">{State}</Mark>
+                  <Status tone="bad">{State}</Status>
                 ) : (
-                  <Mark tone={Taken ? "good" : "busy"}>{Taken ? "there" : "on its way"}</Mark>
+                  <Status tone={Taken ? "good" : "busy"}>{Taken ? "there" : "on its way"}</Status>
                 ),
             },
-            { title: "Age", width: "90px", cell: ({ Taken }) => Taken && <Ago at={seconds(Taken)} /> },
+            { title: "Age", width: "90px", cell: ({ Taken }) => Taken && <RelativeTime at={toUnixSeconds(Taken)} /> },
           ]}
         />
       )}
@@ -108,32 +117,32 @@ function CopyTable({ of, wanted }: { of: readonly Copy[]; wanted: number }) {
 }
 
 /** Lists data left on former primaries, which is never removed automatically. */
-function Former({ volume: { Aside = [] }, again }: Pick<Props, "volume" | "again">) {
+function FormerPrimaryData({ volume: { Aside = [] }, reload }: Pick<Props, "volume" | "reload">) {
   const discard = async (name: string, node: string): Promise<void> => {
     const text = `It is what ${node} had when another node took its place. What was written there last may be nowhere else.`;
-    if (!(await ask({ title: `Remove ${name}?`, text, action: "Remove", danger: true }))) return;
-    await act(() => send("DELETE", `${PATH}/${encodeURIComponent(name)}`), `${name} is removed.`);
-    await again();
+    if (!(await askConfirmation({ title: `Remove ${name}?`, text, action: "Remove", danger: true }))) return;
+    await runWithToast(() => sendJson("DELETE", `${VOLUMES_PATH}/${encodeURIComponent(name)}`), `${name} is removed.`);
+    await reload();
   };
   if (!Aside.length) return null;
   return (
     <section>
-      <div class="section-head">
+      <div class="section-header">
         <h2>Data of earlier homes</h2>
       </div>
       <Table
         label="Data of earlier homes"
         rows={Aside}
-        id={({ Name, Node }) => `${Name} ${Node}`}
+        rowKey={({ Name, Node }) => `${Name} ${Node}`}
         columns={[
-          { title: "Volume", width: "40%", cell: ({ Name }) => <a href={link("volumes", Name)}>{Name}</a> },
+          { title: "Volume", width: "40%", cell: ({ Name }) => <a href={pageUrl("volumes", Name)}>{Name}</a> },
           { title: "Node", cell: ({ Node }) => Node },
           {
             title: "",
             width: "104px",
-            figure: true,
+            numeric: true,
             cell: ({ Name, Node }) =>
-              can(`DELETE ${PATH}/{name}`) && (
+              canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
                 <button class="small" aria-label={`Remove ${Name}`} onClick={() => void discard(Name, Node)}>
                   Remove
                 </button>

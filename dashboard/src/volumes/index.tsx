@@ -1,55 +1,55 @@
 import { useMemo, useState } from "preact/hooks";
 import { services } from "../live";
 import type { PageProps } from "../pages";
-import { link } from "../router";
-import { can, session } from "../session";
-import { type Container, usersOf } from "../things/users";
-import { Empty } from "../ui/empty";
-import { Filter, matches, sought } from "../ui/filter";
-import { Head } from "../ui/head";
-import { useLoaded } from "../ui/load";
-import { Reasoned } from "../ui/mark";
-import { RANK, byName } from "../ui/order";
+import { pageUrl } from "../router";
+import { canCall, session } from "../session";
+import { type ContainerReferences, findConsumers } from "../resources/consumers";
+import { EmptyState } from "../ui/empty-state";
+import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { PageHeader } from "../ui/page-header";
+import { useFetch } from "../ui/data-hooks";
+import { StatusWithReason } from "../ui/status";
+import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
-import { Ago } from "../ui/time";
-import { count } from "../ui/units";
-import { type User, Users, userOf } from "../ui/users";
-import { type Volume, judged, newest, seconds } from "./cluster";
-import { Detail } from "./detail";
-import { Create } from "./dialogs";
-import { useVolumes } from "./follow";
+import { RelativeTime } from "../ui/time";
+import { formatCount } from "../ui/units";
+import { type Consumer, ConsumerList, serviceConsumer } from "../ui/consumer-list";
+import { type Volume, volumeHealth, newestSnapshotTime, toUnixSeconds } from "./cluster";
+import { VolumeDetail } from "./detail";
+import { CreateVolumeDialog } from "./dialogs";
+import { useVolumes } from "./use-volumes";
 
 /** Lists the volumes of all nodes. */
-export default function Volumes({ rest: [name] }: PageProps) {
-  const { found, trouble, again } = useVolumes();
-  const users = useUsers();
-  const [making, setMaking] = useState(false);
-  const chosen = name !== undefined && found?.find((one) => one.Name === name);
-  if (chosen) return <Detail key={name} volume={chosen} users={users(chosen)} again={again} />;
+export default function Volumes({ segments: [name] }: PageProps) {
+  const { volumes, error, reload } = useVolumes();
+  const consumersOf = useConsumers();
+  const [creating, setCreating] = useState(false);
+  const selected = name !== undefined && volumes?.find((volume) => volume.Name === name);
+  if (selected) return <VolumeDetail key={name} volume={selected} consumers={consumersOf(selected)} reload={reload} />;
   return (
     <>
-      <Head title="Volumes" note={found && <span class="hint">{count(found.length, "volume")}</span>}>
-        <Filter label="Search volumes" />
-        {can("POST /volumes/create") && (
-          <button class="primary" onClick={() => setMaking(true)}>
+      <PageHeader title="Volumes" note={volumes && <span class="hint">{formatCount(volumes.length, "volume")}</span>}>
+        <SearchField label="Search volumes" />
+        {canCall("POST /volumes/create") && (
+          <button class="primary" onClick={() => setCreating(true)}>
             Create
           </button>
         )}
-      </Head>
-      {name !== undefined && found && <Empty title="There is no such volume (any more)" />}
-      {trouble ? (
-        <Empty title="The volumes could not be read">{trouble}</Empty>
-      ) : found && !found.length ? (
-        <Empty title="No volumes yet">A volume comes with the first task that mounts it.</Empty>
+      </PageHeader>
+      {name !== undefined && volumes && <EmptyState title="There is no such volume (any more)" />}
+      {error ? (
+        <EmptyState title="The volumes could not be read">{error}</EmptyState>
+      ) : volumes && !volumes.length ? (
+        <EmptyState title="No volumes yet">A volume comes with the first task that mounts it.</EmptyState>
       ) : (
-        found && <List of={found} users={users} />
+        volumes && <VolumeTable volumes={volumes} consumersOf={consumersOf} />
       )}
-      {making && (
-        <Create
+      {creating && (
+        <CreateVolumeDialog
           node={session.value?.server ?? "this node"}
           onClose={() => {
-            setMaking(false);
-            void again();
+            setCreating(false);
+            void reload();
           }}
         />
       )}
@@ -58,77 +58,103 @@ export default function Volumes({ rest: [name] }: PageProps) {
 }
 
 /** Returns a function that lists the cluster's services and this node's containers that use a volume. */
-function useUsers(): (volume: Volume) => User[] {
-  const [containers] = useLoaded<Container[]>("/containers/json?all=1");
-  const own = useMemo(() => usersOf("volumes", [], containers ?? []), [containers]);
-  const known = useMemo(() => new Map([...services.value.values()].map((one) => [one.name, one])), [services.value]);
+function useConsumers(): (volume: Volume) => Consumer[] {
+  const [containers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
+  const byContainers = useMemo(() => findConsumers("volumes", [], containers ?? []), [containers]);
+  const servicesByName = useMemo(
+    () => new Map([...services.value.values()].map((service) => [service.name, service])),
+    [services.value],
+  );
   return ({ Name, Services }) => [
-    ...Services.flatMap((name) => known.get(name) ?? []).map(userOf),
-    ...(own.get(Name) ?? []),
+    ...Services.flatMap((name) => servicesByName.get(name) ?? []).map(serviceConsumer),
+    ...(byContainers.get(Name) ?? []),
   ];
 }
 
-const placeOf = ({ Home, Nodes }: Volume): string => Home || Nodes.map(({ Name }) => Name).join(", ");
+const nodeNames = ({ Home, Nodes }: Volume): string => Home || Nodes.map(({ Name }) => Name).join(", ");
 
-function Copies({ of }: { of: Volume }) {
-  const at = newest(of);
-  const there = (of.Copies ?? []).filter(({ Taken }) => Taken).length;
-  return of.Wanted || there ? (
+function ReplicaSummary({ volume }: { volume: Volume }) {
+  const at = newestSnapshotTime(volume);
+  const readyReplicas = (volume.Copies ?? []).filter(({ Taken }) => Taken).length;
+  return volume.Wanted || readyReplicas ? (
     <>
-      {there}{" "}
+      {readyReplicas}{" "}
       {at !== undefined && (
         <>
-          · <Ago at={at} />
+          · <RelativeTime at={at} />
         </>
       )}
     </>
   ) : null;
 }
 
-function List({ of, users }: { of: readonly Volume[]; users: (volume: Volume) => User[] }) {
-  const rows = of
-    .map((volume) => ({ ...volume, state: judged(volume), users: users(volume) }))
-    .filter((one) => matches(sought(), one.Name, placeOf(one), one.state.word, ...one.users.map(({ name }) => name)))
-    .sort((a, b) => RANK[a.state.tone] - RANK[b.state.tone] || byName(a.Name, b.Name));
+function VolumeTable({
+  volumes,
+  consumersOf,
+}: {
+  volumes: readonly Volume[];
+  consumersOf: (volume: Volume) => Consumer[];
+}) {
+  const rows = volumes
+    .map((volume) => ({ ...volume, state: volumeHealth(volume), users: consumersOf(volume) }))
+    .filter((volume) =>
+      matchesSearch(
+        searchText(),
+        volume.Name,
+        nodeNames(volume),
+        volume.state.label,
+        ...volume.users.map(({ name }) => name),
+      ),
+    )
+    .sort((a, b) => TONE_RANK[a.state.tone] - TONE_RANK[b.state.tone] || compareNames(a.Name, b.Name));
   return (
     <Table
       label="Volumes"
       rows={rows}
-      id={({ Name }) => Name}
+      rowKey={({ Name }) => Name}
       columns={[
         {
           title: "Volume",
           width: "26%",
-          by: ({ Name }) => Name,
+          sortKey: ({ Name }) => Name,
           cell: ({ Name }) => (
-            <a href={link("volumes", Name)} title={Name}>
+            <a href={pageUrl("volumes", Name)} title={Name}>
               {Name}
             </a>
           ),
         },
-        { title: "State", by: ({ state }) => RANK[state.tone], cell: ({ state }) => <Reasoned {...state} /> },
+        {
+          title: "State",
+          sortKey: ({ state }) => TONE_RANK[state.tone],
+          cell: ({ state }) => <StatusWithReason {...state} />,
+        },
         {
           title: "Node",
           width: "16%",
-          show: "half",
-          by: placeOf,
-          cell: (one) => <span title={placeOf(one)}>{placeOf(one)}</span>,
+          minViewport: "half",
+          sortKey: nodeNames,
+          cell: (volume) => <span title={nodeNames(volume)}>{nodeNames(volume)}</span>,
         },
         {
           title: "Copies",
           width: "88px",
-          show: "half",
-          by: (one) => newest(one) ?? 0,
-          cell: (one) => <Copies of={one} />,
+          minViewport: "half",
+          sortKey: (volume) => newestSnapshotTime(volume) ?? 0,
+          cell: (volume) => <ReplicaSummary volume={volume} />,
         },
         {
           title: "Backup",
           width: "80px",
-          show: "wide",
-          by: ({ BackedUp }) => (BackedUp ? seconds(BackedUp) : 0),
-          cell: ({ BackedUp }) => BackedUp && <Ago at={seconds(BackedUp)} />,
+          minViewport: "wide",
+          sortKey: ({ BackedUp }) => (BackedUp ? toUnixSeconds(BackedUp) : 0),
+          cell: ({ BackedUp }) => BackedUp && <RelativeTime at={toUnixSeconds(BackedUp)} />,
         },
-        { title: "Used by", width: "18%", show: "wide", cell: (one) => <Users of={one.users} /> },
+        {
+          title: "Used by",
+          width: "18%",
+          minViewport: "wide",
+          cell: (volume) => <ConsumerList consumers={volume.users} />,
+        },
       ]}
     />
   );

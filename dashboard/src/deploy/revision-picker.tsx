@@ -1,0 +1,59 @@
+import { useEffect, useState } from "preact/hooks";
+import { useFetch } from "../ui/data-hooks";
+import { formatDuration, now } from "../ui/time";
+import { toComposeYaml } from "./yaml";
+
+interface Revision {
+  Number: number;
+  At: string;
+  By?: string;
+  Note?: string;
+  Project: Record<string, object>;
+}
+
+interface Props {
+  name: string;
+  /** The current revision number. A change reloads the list and keeps the selection. */
+  revision: number;
+  onEdit: (text: string) => void;
+  onRollback: (to: number) => void;
+}
+
+/** Lists a stack's revisions, which the user can edit or roll back to. */
+export function RevisionPicker({ name, revision: currentRevision, onEdit, onRollback }: Props) {
+  const [stack, , reload] = useFetch<{ Revisions: Revision[] }>(`/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`);
+  const [selected, setSelected] = useState(0);
+  const newest = stack?.Revisions.at(-1)?.Number ?? currentRevision;
+  useEffect(() => {
+    if (newest !== currentRevision) void reload();
+  }, [newest, currentRevision, reload]);
+  const revisions = [...(stack?.Revisions ?? [])].reverse();
+  const revision = revisions.find((candidate) => candidate.Number === selected) ?? revisions[0];
+  if (!revision) return null;
+  return (
+    <div class="deploy-revisions">
+      <select
+        aria-label="Revision"
+        value={revision.Number}
+        onChange={(event) => setSelected(Number(event.currentTarget.value))}
+      >
+        {revisions.map(({ Number: number, At, By, Note }, index) => (
+          <option key={number} value={number}>
+            {[`Revision ${number}${index ? "" : " (present)"}`, By, formatAge(At), Note].filter(Boolean).join(" · ")}
+          </option>
+        ))}
+      </select>
+      <button type="button" onClick={() => onEdit(toComposeYaml(revision.Project))}>
+        Edit its file
+      </button>
+      <button type="button" disabled={revision === revisions[0]} onClick={() => onRollback(revision.Number)}>
+        Plan going back
+      </button>
+    </div>
+  );
+}
+
+function formatAge(at: string): string {
+  const text = formatDuration(now.peek() - Date.parse(at) / 1000);
+  return text === "now" ? text : `${text} ago`;
+}

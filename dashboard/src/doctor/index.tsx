@@ -1,0 +1,113 @@
+import { useEffect, useRef, useState } from "preact/hooks";
+import { sendJson } from "../api";
+import type { PageProps } from "../pages";
+import { askConfirmation } from "../ui/dialog";
+import { EmptyState } from "../ui/empty-state";
+import { PageHeader } from "../ui/page-header";
+import { Status } from "../ui/status";
+import { SuggestedFix } from "../ui/suggested-fix";
+import { RelativeTime } from "../ui/time";
+import { formatCount } from "../ui/units";
+import { type Checkup, type FindingGroup, LEVEL_TONES, groupFindings, formatNodeList } from "./findings";
+import "./doctor.css";
+
+const NETWORK_TOPICS = ["network", "firewall"]; // the topics that `shoal network doctor` checks
+
+type Result = { checkup: Checkup; at: number } | { error: string };
+
+/** Lists network and node problems, most severe first, each with a suggested fix. */
+export default function Doctor(_: PageProps) {
+  const [result, setResult] = useState<Result | null>(null);
+  const [busy, setBusy] = useState(true);
+  const [networkOnly, setNetworkOnly] = useState(false);
+  const isMounted = useRef(true);
+
+  const runChecks = async (repair: boolean): Promise<void> => {
+    setBusy(true);
+    const next = await sendJson<Checkup>("POST", "/shoal/v1/checkup", { Repair: repair }).then(
+      (checkup): Result => ({ checkup, at: Date.now() / 1000 }),
+      (error: unknown): Result => ({ error: error instanceof Error ? error.message : String(error) }),
+    );
+    if (!isMounted.current) return;
+    setResult(next);
+    setBusy(false);
+  };
+  useEffect(() => {
+    void runChecks(false);
+    return () => void (isMounted.current = false);
+  }, []);
+
+  const repair = async (): Promise<void> => {
+    const text =
+      "The nodes' networks are put right where they differ from what they should be, and kernel settings that containers need are set. Nothing else changes.";
+    if (await askConfirmation({ title: "Repair what can be repaired?", text, action: "Repair" })) await runChecks(true);
+  };
+  const checkup = result && "checkup" in result ? result.checkup : null;
+  const groups = groupFindings(checkup?.findings ?? []).filter(
+    (group) => !networkOnly || NETWORK_TOPICS.includes(group.topic),
+  );
+  return (
+    <>
+      <PageHeader title="Network doctor">
+        <button disabled={busy} onClick={() => void runChecks(false)}>
+          Look again
+        </button>
+        <button class="primary" disabled={busy || !checkup?.findings.length} onClick={() => void repair()}>
+          Repair
+        </button>
+      </PageHeader>
+      <div class="doctor-toolbar">
+        <p role="status">
+          {busy ? (
+            <Status tone="busy">Looking at the nodes…</Status>
+          ) : (
+            result &&
+            "checkup" in result && (
+              <span class="hint">
+                Looked at {formatCount(result.checkup.nodes.length, "node")} · <RelativeTime at={result.at} />
+              </span>
+            )
+          )}
+        </p>
+        <label class="inline">
+          <input
+            type="checkbox"
+            checked={networkOnly}
+            onChange={(event) => setNetworkOnly(event.currentTarget.checked)}
+          />
+          Only networks
+        </label>
+      </div>
+      {result && "error" in result ? (
+        <EmptyState title="The nodes could not be looked at">{result.error}</EmptyState>
+      ) : groups.length ? (
+        <ul class={busy ? "doctor-list stale" : "doctor-list"}>
+          {groups.map((group) => (
+            <FindingItem key={`${group.level} ${group.text} ${group.next}`} group={group} />
+          ))}
+        </ul>
+      ) : (
+        checkup && (
+          <EmptyState title={networkOnly ? "The networks are as they should be" : "All is well"}>
+            {formatCount(checkup.nodes.length, "node")}: {formatNodeList(checkup.nodes)}
+          </EmptyState>
+        )
+      )}
+    </>
+  );
+}
+
+function FindingItem({ group }: { group: FindingGroup }) {
+  return (
+    <li class={group.level}>
+      <Status tone={LEVEL_TONES[group.level] ?? "off"}>{group.level}</Status>
+      <div>
+        <p class="doctor-text">{group.text}</p>
+        <p class="hint" title={group.nodes.join(", ")}>
+          {formatNodeList(group.nodes)} · {group.topic}
+        </p>
+        {group.next && <SuggestedFix step={group.next} />}
+      </div>
+    </li>
+  );
+}

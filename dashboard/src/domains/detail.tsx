@@ -1,0 +1,108 @@
+import { sendJson } from "../api";
+import type { Health } from "../health";
+import { healthByService, currentTasksByService } from "../live";
+import { pageUrl } from "../router";
+import { canCall } from "../session";
+import { TaskTable } from "../tasks/list";
+import { EmptyState } from "../ui/empty-state";
+import { PropertyList } from "../ui/property-list";
+import { PageHeader } from "../ui/page-header";
+import { Status } from "../ui/status";
+import { Notice } from "../ui/notice";
+import { now } from "../ui/time";
+import { runWithToast } from "../ui/toast";
+import { WebCharts } from "../usage/charts";
+import {
+  type Route,
+  ROUTES_PATH,
+  routeHealth,
+  certificateHost,
+  formatExpiry,
+  isBrowsable,
+  hasManagedCertificate,
+  describeIssuer,
+  formatRouteSettings,
+  displayAddress,
+  routeErrors,
+} from "./routes";
+
+export const healthOf = (route: Route): Health =>
+  routeHealth(route, healthByService.value.get(route.ServiceID)?.running ?? 0);
+
+const dateFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
+
+function CalendarDate({ at, text }: { at: string; text: string }) {
+  return (
+    <time dateTime={at} title={text}>
+      {dateFormat.format(new Date(at))}
+    </time>
+  );
+}
+
+/** Shows one web address, which several weighted services can share. */
+export function RouteDetail({ routes, reload }: { routes: readonly Route[]; reload: () => Promise<void> }) {
+  const first = routes[0]!;
+  const { tone, label } = healthOf(first);
+  const fixes: Record<string, string> = Object.assign({}, ...routes.map(({ Steps }) => Steps));
+  const renew = async (): Promise<void> => {
+    const name = certificateHost(first);
+    const successMessage = `The cluster asks for a new certificate for ${name}.`;
+    await runWithToast(() => sendJson("POST", `${ROUTES_PATH}/renew?name=${encodeURIComponent(name)}`), successMessage);
+    await reload();
+  };
+  return (
+    <>
+      <PageHeader
+        title={displayAddress(first)}
+        breadcrumbs={[{ title: "Web addresses", href: pageUrl("web") }]}
+        note={<Status tone={tone}>{label}</Status>}
+      >
+        {isBrowsable(first.URL) && (
+          <a class="button" href={first.URL} target="_blank" rel="noreferrer">
+            Open
+          </a>
+        )}
+        {hasManagedCertificate(first) && !first.Pending && canCall(`POST ${ROUTES_PATH}/renew`) && (
+          <button onClick={() => void renew()}>{first.Until ? "Renew certificate" : "Try certificate again"}</button>
+        )}
+      </PageHeader>
+      {[...new Set(routes.flatMap(routeErrors))].map((text) => (
+        <Notice key={text} tone={tone} fix={fixes[text]}>
+          {text}
+        </Notice>
+      ))}
+      {routes.map((route) => (
+        <RouteBackend key={route.ServiceID} route={route} />
+      ))}
+    </>
+  );
+}
+
+function RouteBackend({ route }: { route: Route }) {
+  const { Certificate, Settings = {} } = route;
+  const settingsText = formatRouteSettings(route);
+  const tasks = (currentTasksByService.value.get(route.ServiceID) ?? []).filter(({ state }) => state === "running");
+  return (
+    <section>
+      <PropertyList
+        items={[
+          ["Service", <a href={pageUrl("services", route.ServiceID)}>{route.Service}</a>],
+          ["Port of its tasks", route.Port],
+          ["Certificate", describeIssuer(route)],
+          ["Ends", Certificate && <CalendarDate at={Certificate.Until} text={formatExpiry(route, now.value)} />],
+          [
+            "Next one",
+            Certificate?.Renewal && <CalendarDate at={Certificate.Renewal} text="The cluster asks for it by itself." />,
+          ],
+          ["Settings", settingsText && <span class="mono">{settingsText}</span>],
+        ]}
+      />
+      <WebCharts service={route.Service} />
+      {Settings["Redirect"] ? null : tasks.length ? (
+        <TaskTable tasks={tasks} />
+      ) : (
+        <EmptyState title="It leads to no task" />
+      )}
+    </section>
+  );
+}

@@ -1,0 +1,171 @@
+import { useState } from "preact/hooks";
+import { connection } from "../live";
+import type { PageProps } from "../pages";
+import { pageUrl } from "../router";
+import { canCall } from "../session";
+import { EmptyState } from "../ui/empty-state";
+import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { PageHeader } from "../ui/page-header";
+import { Icon } from "../ui/icon";
+import { StatusWithReason } from "../ui/status";
+import { Notice } from "../ui/notice";
+import { TONE_RANK, compareNames } from "../ui/order";
+import { Table } from "../ui/table";
+import { now } from "../ui/time";
+import { formatCount } from "../ui/units";
+import { formatRate } from "../usage/charts";
+import { useUsage } from "../usage/use-usage";
+import {
+  type Route,
+  ROUTES_PATH,
+  nodeRoutingErrors,
+  formatExpiry,
+  isBrowsable,
+  describeIssuer,
+  formatRouteSettings,
+  displayAddress,
+} from "./routes";
+import { RouteDetail, healthOf } from "./detail";
+import { useRoutes } from "./use-routes";
+import { WebSettingsDialog } from "./settings";
+
+/** Renders text clamped to two lines, with the full text in a tooltip. */
+const ClampedText = ({ text }: { text: string }) => (
+  <span class="clamped" title={text}>
+    {text}
+  </span>
+);
+
+function RouteTable({ routes }: { routes: readonly Route[] }) {
+  const usage = useUsage();
+  const rows = routes
+    .map((route) => ({ route, health: healthOf(route), requestRate: usage.meanRequestRate(route.Service) }))
+    .filter(({ route, health }) =>
+      matchesSearch(
+        searchText(),
+        route.Address,
+        displayAddress(route),
+        route.Service,
+        health.label,
+        health.reason,
+        formatRouteSettings(route),
+      ),
+    )
+    .sort(
+      (a, b) => TONE_RANK[a.health.tone] - TONE_RANK[b.health.tone] || compareNames(a.route.Address, b.route.Address),
+    );
+  return (
+    <Table
+      label="Web addresses"
+      rows={rows}
+      rowKey={({ route }) => `${route.Address} ${route.ServiceID}`}
+      columns={[
+        {
+          title: "Address",
+          width: "210px",
+          sortKey: ({ route }) => route.Address,
+          cell: ({ route }) => (
+            <a href={pageUrl("web", route.Address)} title={route.Address}>
+              {displayAddress(route)}
+            </a>
+          ),
+        },
+        {
+          title: "State",
+          sortKey: ({ health }) => TONE_RANK[health.tone],
+          cell: ({ health }) => <StatusWithReason {...health} />,
+        },
+        {
+          title: "Service",
+          width: "16%",
+          minViewport: "half",
+          sortKey: ({ route }) => route.Service,
+          cell: ({ route }) => (
+            <>
+              <a href={pageUrl("services", route.ServiceID)}>{route.Service}</a>
+              {route.Port > 0 && <span class="hint">:{route.Port}</span>}
+            </>
+          ),
+        },
+        {
+          title: "Settings",
+          width: "14%",
+          minViewport: "wide",
+          cell: ({ route }) => <ClampedText text={formatRouteSettings(route)} />,
+        },
+        {
+          title: "Certificate",
+          width: "15%",
+          minViewport: "wide",
+          sortKey: ({ route }) => route.Until ?? "",
+          cell: ({ route }) => (
+            <ClampedText text={[formatExpiry(route, now.value), describeIssuer(route)].filter(Boolean).join(", ")} />
+          ),
+        },
+        {
+          title: "Requests",
+          width: "88px",
+          numeric: true,
+          minViewport: "wide",
+          sortKey: ({ requestRate }) => requestRate ?? -1,
+          cell: ({ requestRate }) => (requestRate === null ? "" : formatRate(requestRate)),
+        },
+        {
+          title: "",
+          width: "44px",
+          cell: ({ route }) =>
+            isBrowsable(route.URL) && (
+              <a
+                class="icon-link"
+                href={route.URL}
+                target="_blank"
+                rel="noreferrer"
+                aria-label={`Open ${route.Address}`}
+              >
+                <Icon name="open" />
+              </a>
+            ),
+        },
+      ]}
+    />
+  );
+}
+
+/** Lists web addresses with their target services, certificates and errors. */
+export default function Domains({ segments: [selected] }: PageProps) {
+  const { routes, error, reload } = useRoutes();
+  const [editingSettings, setEditingSettings] = useState(false);
+  if (connection.value.state === "waiting" || (!routes && !error)) return <PageHeader title="Web addresses" />;
+  const selectedRoutes = routes?.filter(({ Address }) => Address === selected) ?? [];
+  if (selectedRoutes.length) return <RouteDetail routes={selectedRoutes} reload={reload} />;
+  return (
+    <>
+      <PageHeader
+        title="Web addresses"
+        note={routes && <span class="hint">{formatCount(routes.length, "address", "addresses")}</span>}
+      >
+        <SearchField label="Search web addresses" />
+        {canCall(`GET ${ROUTES_PATH}/settings`) && (
+          <button onClick={() => setEditingSettings(true)}>Certificates and proxies</button>
+        )}
+      </PageHeader>
+      {selected !== undefined && routes && <EmptyState title="There is no such web address (any more)" />}
+      {nodeRoutingErrors(routes ?? []).map(({ nodes, reason, fix }) => (
+        <Notice key={reason} tone="warn" fix={fix}>
+          {nodes.length > 1 ? "Nodes" : "Node"} {nodes.join(", ")} {nodes.length > 1 ? "do" : "does"} not lead to web
+          addresses: {reason}
+        </Notice>
+      ))}
+      {error ? (
+        <EmptyState title="The web addresses could not be read">{error}</EmptyState>
+      ) : routes?.length ? (
+        <RouteTable routes={routes} />
+      ) : (
+        <EmptyState title="No web addresses yet">
+          In a compose file, <code>x-shoal: {"{web: shop.example.com}"}</code> gives a service its address.
+        </EmptyState>
+      )}
+      {editingSettings && <WebSettingsDialog onClose={() => setEditingSettings(false)} />}
+    </>
+  );
+}

@@ -1,0 +1,69 @@
+import { expect, test } from "vitest";
+import {
+  type Route,
+  routeHealth,
+  nodeRoutingErrors,
+  formatExpiry,
+  describeIssuer,
+  formatRouteSettings,
+  routeErrors,
+} from "./routes";
+
+const shop: Route = {
+  Address: "shop.example.com/admin",
+  URL: "https://shop.example.com/admin",
+  Service: "shop_web",
+  ServiceID: "s1",
+  Port: 80,
+  Troubles: [],
+  Until: "2026-03-01T00:00:00Z",
+  Certificate: { Issuer: "Let's Encrypt (R11)", Since: "", Until: "2026-03-01T00:00:00Z", Renewal: null },
+};
+
+test("node errors are reported once, not for each route", () => {
+  const reason = "container web has port 80";
+  const route = {
+    ...shop,
+    Troubles: ["no task runs", `node b: ${reason}`, `node a: ${reason}`],
+    Nodes: { b: reason, a: reason },
+  };
+  const Steps = { [`node b: ${reason}`]: "end it" };
+  expect(routeErrors(route)).toEqual(["no task runs"]);
+  expect(nodeRoutingErrors([{ ...route, Steps }, route, shop])).toEqual([{ nodes: ["b", "a"], reason, fix: "end it" }]);
+  expect(routeErrors({ ...shop, Troubles: ["of an older manager"] })).toEqual(["of an older manager"]);
+});
+
+test("a route is down only if it cannot serve requests", () => {
+  const tone = (overrides: Partial<Route>, running = 1) =>
+    routeHealth({ ...shop, Troubles: ["something"], ...overrides }, running).tone;
+  expect(routeHealth(shop, 0).tone).toBe("good");
+  expect(tone({})).toBe("warn");
+  expect(tone({}, 0)).toBe("bad");
+  expect(tone({ Settings: { Redirect: "https://example.com" } }, 0)).toBe("warn");
+  expect(tone({ Until: null })).toBe("bad");
+  expect(tone({ Until: null, Pending: true })).toBe("busy");
+  expect(tone({ Until: null, Settings: { TLS: "off" } })).toBe("warn");
+});
+
+test("a certificate shows its issuer and expiry", () => {
+  const now = Date.parse("2026-02-01T00:00:00Z") / 1000;
+  expect([describeIssuer(shop), formatExpiry(shop, now)]).toEqual(["Let's Encrypt (R11)", "in 28 d"]);
+  expect(formatExpiry(shop, now + 30 * 86400)).toBe("2 d ago");
+  const none = { ...shop, Certificate: null, Until: null };
+  expect(describeIssuer(none)).toBe("none yet");
+  expect(describeIssuer({ ...none, Address: "web.shop.localhost" })).toBe("the node's own");
+  expect(describeIssuer({ ...none, Settings: { TLS: "passthrough" } })).toBe("that of its tasks");
+});
+
+test("settings use their compose file keys", () => {
+  const selected = {
+    MaxBody: 10 << 20,
+    Timeout: 30e9,
+    Strip: true,
+    Allow: ["10.0.0.0/8", "::1"],
+    Headers: { "X-A": "b" },
+  };
+  expect(formatRouteSettings({ ...shop, Settings: selected })).toBe(
+    "max_body: 10M, timeout: 30s, strip, allow: 10.0.0.0/8 ::1, headers: X-A=b",
+  );
+});

@@ -1,0 +1,32 @@
+import { expect, test } from "vitest";
+import { buildUpdateRequest, hasChanges, initialFormValues } from "./settings-form";
+
+const settings = {
+  Directory: "https://acme.example.com/directory",
+  Email: "ops@example.com",
+  Profile: "",
+  Binding: "",
+  DNS: "cloudflare",
+  Trusted: ["10.1.0.0/16", "::1"],
+  ProxyProtocol: false,
+  Labels: "traefik",
+};
+
+test("the request contains only changed settings and those that depend on them", () => {
+  const form = initialFormValues(settings);
+  expect([hasChanges(settings, form), buildUpdateRequest(settings, form)]).toEqual([false, {}]);
+  expect(buildUpdateRequest(settings, { ...form, email: "", trusted: "10.2.0.0/16 ::1" })).toEqual({
+    Email: "",
+    Trusted: ["10.2.0.0/16", "::1"],
+  });
+  expect(buildUpdateRequest(settings, { ...form, dnsSettings: "auth_token=a=b\nzone=c" })).toEqual({
+    DNS: "cloudflare",
+    DNSSettings: { auth_token: "a=b", zone: "c" },
+  });
+  expect(buildUpdateRequest(settings, { ...form, directory: "", traefik: false })).toEqual({
+    Directory: "",
+    Roots: "",
+    Labels: "",
+  });
+  expect(() => buildUpdateRequest(settings, { ...form, dnsSettings: "=x" })).toThrow("=x is no variable");
+});

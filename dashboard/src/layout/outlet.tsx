@@ -1,0 +1,49 @@
+import { signal } from "@preact/signals";
+import { type ComponentType } from "preact";
+import { useEffect } from "preact/hooks";
+import { type Page, type PageProps, pages } from "../pages";
+import { pageUrl, currentLocation } from "../router";
+import { EmptyState } from "../ui/empty-state";
+import { PageHeader } from "../ui/page-header";
+
+/** Caches the component of each loaded page, or the error if loading failed. */
+const loadedPages = signal<ReadonlyMap<Page, ComponentType<PageProps> | Error>>(new Map());
+
+async function loadPage(page: Page): Promise<void> {
+  const component = await page.load().then(
+    (module) => module.default,
+    (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
+  );
+  loadedPages.value = new Map(loadedPages.value).set(page, component);
+}
+
+/** Renders the page for the current URL. */
+export function Outlet() {
+  const current = currentLocation.value;
+  const page = pages.find(({ path }) => path === current.page);
+  const view = page && loadedPages.value.get(page);
+  useEffect(() => {
+    if (page && !view) void loadPage(page);
+  }, [page]);
+  if (!page)
+    return (
+      <>
+        <PageHeader title="No such page" />
+        <EmptyState title="There is no such page">
+          <a href={pageUrl("")}>Go to the overview</a>
+        </EmptyState>
+      </>
+    );
+  if (view instanceof Error)
+    return (
+      <>
+        <PageHeader title={page.title} />
+        <EmptyState title="This page could not be loaded">
+          <p>The server may have been updated or may be away.</p>
+          <button onClick={() => location.reload()}>Load again</button>
+        </EmptyState>
+      </>
+    );
+  const View = view;
+  return View ? <View segments={current.segments} query={current.query} /> : null;
+}

@@ -1,0 +1,156 @@
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { tasksByService } from "../live";
+import type { Service } from "../state";
+import { Icon } from "../ui/icon";
+import { formatCount } from "../ui/units";
+import { downloadLog } from "./download";
+import { LogFollower } from "./follower";
+import type { LogLine } from "./frames";
+import { ERROR, INFO, type LogLevel, NONE, WARN } from "./levels";
+import { lineMatches, searchPattern } from "./search";
+import { LogStatus } from "./status";
+import { LogView } from "./view";
+import { shortName, createSourceLookup } from "./sources";
+
+const IS_PHONE = innerWidth <= 760; // phones show shortened names
+const INITIAL_LINES = 10_000; // historical lines to load, across all tasks
+
+export interface LogTarget {
+  name: string; // used to name downloads
+  path: string; // API path of the log
+  /** The services whose tasks write to this log. Empty if there is a single source. */
+  services: readonly Service[];
+  isComplete: () => boolean; // whether the log can receive no more lines
+}
+
+/** Shows a log with its search and filter controls. */
+export function LogPanel({ name, path, services, isComplete }: LogTarget) {
+  const follower = useMemo(() => {
+    const tasks = services.reduce((sum, { id }) => sum + (tasksByService.peek().get(id)?.length ?? 0), 0);
+    return new LogFollower(path, Math.max(20, Math.floor(INITIAL_LINES / Math.max(tasks, 1))), isComplete);
+  }, []);
+  useEffect(() => () => follower.close(), []);
+
+  const [text, setText] = useState("");
+  const [matchesOnly, setMatchesOnly] = useState(false);
+  const [showTimestamps, setShowTimestamps] = useState(!IS_PHONE);
+  const [wrap, setWrap] = useState(true);
+  const [paused, setPaused] = useState<readonly LogLine[] | null>(null);
+  const [jumpTarget, setJumpTarget] = useState<{ line: LogLine } | null>(null);
+
+  const [level, setLevel] = useState<LogLevel>(NONE);
+  const unfiltered = paused ?? follower.lines.value;
+  const lines = useMemo(
+    () => (level ? unfiltered.filter((line) => line.level >= level) : unfiltered),
+    [unfiltered, level],
+  );
+  const pattern = useMemo(() => searchPattern(text), [text]);
+  const matching = useMemo(() => (pattern ? lines.filter((line) => lineMatches(line, pattern)) : []), [lines, pattern]);
+  const matchIndex = jumpTarget ? matching.indexOf(jumpTarget.line) : -1;
+  const stepToMatch = (step: number): void => {
+    if (!matching.length) return;
+    const next =
+      matchIndex < 0 ? (step > 0 ? 0 : matching.length - 1) : (matchIndex + step + matching.length) % matching.length;
+    setJumpTarget({ line: matching[next]! });
+  };
+  const hasManyServices = services.length > 1;
+  const sourceOf = useMemo(
+    () => (services.length ? createSourceLookup(hasManyServices) : null),
+    [hasManyServices, services.length > 0],
+  );
+  const hasSlots = services.every(({ mode }) => mode.startsWith("replicated"));
+  const longest = Math.max(...services.map((service) => shortName(service).length));
+  const nameWidth = IS_PHONE ? (hasSlots && !hasManyServices ? 4 : 9) : hasSlots ? longest + 4 : 16;
+  const onFilterField = (field: string): void => {
+    setText(field);
+    setMatchesOnly(true);
+  };
+
+  return (
+    <>
+      <div class="logs-tools">
+        <form
+          class="logs-search"
+          role="search"
+          onSubmit={(event) => {
+            event.preventDefault();
+            stepToMatch(-1);
+          }}
+        >
+          <input
+            type="search"
+            placeholder="Search"
+            aria-label="Search in the log"
+            value={text}
+            onInput={(event) => setText(event.currentTarget.value)}
+            onKeyDown={(event) => {
+              if (event.key !== "Enter") return;
+              event.preventDefault();
+              stepToMatch(event.shiftKey ? 1 : -1); // search from newest to oldest
+            }}
+          />
+          {pattern && (
+            <div>
+              <output>
+                {matchIndex < 0 ? formatCount(matching.length, "line") : `${matchIndex + 1} of ${matching.length}`}
+              </output>
+              <button
+                type="button"
+                class="quiet"
+                aria-label="Match above"
+                disabled={!matching.length}
+                onClick={() => stepToMatch(-1)}
+              >
+                <Icon name="up" />
+              </button>
+              <button
+                type="button"
+                class="quiet"
+                aria-label="Match below"
+                disabled={!matching.length}
+                onClick={() => stepToMatch(1)}
+              >
+                <Icon name="down" />
+              </button>
+            </div>
+          )}
+        </form>
+        <Checkbox label="Only matches" value={matchesOnly} onChange={setMatchesOnly} />
+        <Checkbox label="Times" value={showTimestamps} onChange={setShowTimestamps} />
+        <Checkbox label="Wrap" value={wrap} onChange={setWrap} />
+        <div class="actions">
+          <select
+            aria-label="Levels"
+            value={level}
+            onChange={(event) => setLevel(Number(event.currentTarget.value) as LogLevel)}
+          >
+            <option value={NONE}>All levels</option>
+            <option value={INFO}>Without debug</option>
+            <option value={WARN}>Warnings and errors</option>
+            <option value={ERROR}>Errors</option>
+          </select>
+          <button aria-pressed={paused !== null} onClick={() => setPaused(paused ? null : follower.lines.peek())}>
+            {paused ? "Go on" : "Pause"}
+          </button>
+          <button onClick={() => downloadLog(matchesOnly && pattern ? matching : lines, name, sourceOf)}>
+            Download
+          </button>
+        </div>
+      </div>
+      <LogView
+        lines={matchesOnly && pattern ? matching : lines}
+        {...{ pattern, showTimestamps, wrap, sourceOf, jumpTarget, nameWidth, onFilterField }}
+      />
+      <LogStatus follower={follower} paused={paused} lines={lines.length} />
+    </>
+  );
+}
+
+function Checkbox({ label, value, onChange }: { label: string; value: boolean; onChange: (value: boolean) => void }) {
+  return (
+    <label class="inline">
+      <input type="checkbox" checked={value} onChange={(event) => onChange(event.currentTarget.checked)} />
+      {label}
+    </label>
+  );
+}

@@ -1,0 +1,33 @@
+import { Status } from "../ui/status";
+import { formatCount } from "../ui/units";
+import type { LogFollower } from "./follower";
+import type { LogLine } from "./frames";
+
+interface Props {
+  follower: LogFollower;
+  paused: readonly LogLine[] | null;
+  lines: number;
+}
+
+/** Shows whether the log is still streaming, and any connection error. */
+export function LogStatus({ follower, paused, lines }: Props) {
+  const state = follower.state.value;
+  const lineCount = formatCount(lines, "line");
+  return (
+    <p class="logs-state" role="status">
+      {typeof state === "object" ? (
+        <Status tone="bad">Connection lost, tried again every few seconds. {state.lost}</Status>
+      ) : paused ? (
+        <Status tone="warn">Paused at {lineCount}. New ones are kept for later.</Status>
+      ) : state === "ended" ? (
+        <Status tone="off">It has ended. This is its log: {lineCount}.</Status>
+      ) : state === "waiting" ? (
+        <Status tone="busy">Reading…</Status>
+      ) : lines ? (
+        <Status tone="good">Live</Status>
+      ) : (
+        <Status tone="good">Live. Nothing has been written yet.</Status>
+      )}
+    </p>
+  );
+}

@@ -1,0 +1,94 @@
+import { useState } from "preact/hooks";
+import { sendJson } from "../api";
+import { askConfirmation } from "../ui/dialog";
+import { EmptyState } from "../ui/empty-state";
+import { PageHeader } from "../ui/page-header";
+import { useFetch } from "../ui/data-hooks";
+import { Status, StatusWithReason } from "../ui/status";
+import { Table } from "../ui/table";
+import { runWithToast } from "../ui/toast";
+import { AddReceiverDialog } from "./add";
+import "./notifications.css";
+import { RECEIVERS_PATH, type Receiver, deliveryHealth } from "./receivers";
+
+const receiverPath = ({ Spec }: Receiver): string => `${RECEIVERS_PATH}/${encodeURIComponent(Spec.Name)}`;
+
+/** Lists the receivers of failure and recovery notifications with their delivery status. Admins only. */
+export default function Notifications() {
+  const [receivers, error, reload] = useFetch<Receiver[]>(RECEIVERS_PATH);
+  const [adding, setAdding] = useState(false);
+
+  const test = (receiver: Receiver): Promise<boolean> =>
+    runWithToast(
+      () => sendJson<{ Node: string; Answer: string }>("POST", `${receiverPath(receiver)}/test`),
+      ({ Answer }) => `${receiver.Spec.Name} answered: ${Answer}`,
+    );
+  const remove = async (receiver: Receiver): Promise<void> => {
+    const text = "It gets no more messages. Its address is forgotten.";
+    if (!(await askConfirmation({ title: `Remove ${receiver.Spec.Name}?`, text, action: "Remove", danger: true })))
+      return;
+    await runWithToast(() => sendJson("DELETE", receiverPath(receiver)), `Removed ${receiver.Spec.Name}.`);
+    await reload();
+  };
+  const close = (): void => {
+    setAdding(false);
+    void reload();
+  };
+  const alerts = new Set((receivers ?? []).flatMap(({ Faults }) => Faults.map(({ Text }) => Text)));
+  return (
+    <>
+      <PageHeader title="Messages">
+        <button onClick={() => void reload()}>Look again</button>
+        <button class="primary" onClick={() => setAdding(true)}>
+          Add
+        </button>
+      </PageHeader>
+      {adding && <AddReceiverDialog onClose={close} />}
+      {error ? (
+        <EmptyState title="The receivers could not be read">{error}</EmptyState>
+      ) : !receivers ? null : !receivers.length ? (
+        <EmptyState title="Nobody is told when something fails">
+          Add a webhook, a chat or a mail address, and the cluster tells what fails and what heals.
+        </EmptyState>
+      ) : (
+        <>
+          <Table
+            label="Receivers"
+            rows={receivers}
+            rowKey={({ ID }) => ID}
+            columns={[
+              { title: "Name", sortKey: ({ Spec }) => Spec.Name, cell: ({ Spec }) => Spec.Name },
+              { title: "Server", sortKey: ({ Server }) => Server, cell: ({ Server }) => Server, minViewport: "wide" },
+              {
+                title: "Tells of",
+                cell: ({ Spec }) => [...Spec.Topics, ...Spec.Stacks].join(", ") || "all",
+                minViewport: "wide",
+              },
+              { title: "Messages", cell: (receiver) => <StatusWithReason {...deliveryHealth(receiver)} /> },
+              {
+                title: "Actions",
+                width: "170px",
+                cell: (receiver) => (
+                  <div class="actions">
+                    <button class="quiet" onClick={() => void test(receiver)}>
+                      Test
+                    </button>
+                    <button class="quiet" onClick={() => void remove(receiver)}>
+                      Remove
+                    </button>
+                  </div>
+                ),
+              },
+            ]}
+          />
+          {alerts.size > 0 && <h2 class="notifications-alerts">Wrong at the moment</h2>}
+          {[...alerts].map((text) => (
+            <p key={text}>
+              <Status tone="warn">{text}</Status>
+            </p>
+          ))}
+        </>
+      )}
+    </>
+  );
+}

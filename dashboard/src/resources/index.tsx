@@ -1,0 +1,130 @@
+/** A shared list page for networks, secrets and configs that shows which services use each one. */
+import type { ComponentChildren } from "preact";
+import { useMemo, useState } from "preact/hooks";
+import { sendJson } from "../api";
+import { canCall } from "../session";
+import { askConfirmation } from "../ui/dialog";
+import { EmptyState } from "../ui/empty-state";
+import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { PageHeader } from "../ui/page-header";
+import { useEvents, useFetch } from "../ui/data-hooks";
+import { compareNames } from "../ui/order";
+import { type Column, Table } from "../ui/table";
+import { runWithToast } from "../ui/toast";
+import { formatCount } from "../ui/units";
+import { type Consumer, ConsumerList } from "../ui/consumer-list";
+import "./resources.css";
+import { type ContainerReferences, type ResourceKind, type ServiceReferences, findConsumers } from "./consumers";
+
+export interface Resource {
+  id: string; // the identifier used by the API and in references
+  name: string;
+  /** True if the object cannot be removed, either at all or by this user. */
+  isProtected?: boolean;
+}
+
+interface Props<T extends Resource> {
+  kind: ResourceKind;
+  /** The singular name of the kind, such as "secret". */
+  singular: string;
+  resources: readonly T[] | null;
+  error: string;
+  reload: () => Promise<void>;
+  columns: Column<T>[];
+  /** Describes what is lost when an object is removed. */
+  removalWarning: string;
+  /** Renders the creation dialog. */
+  renderCreateDialog?: (close: () => void) => ComponentChildren;
+}
+
+export function ResourceList<T extends Resource>({
+  kind,
+  singular,
+  resources,
+  error,
+  reload,
+  columns,
+  removalWarning,
+  renderCreateDialog,
+}: Props<T>) {
+  const [services, , reloadServices] = useFetch<ServiceReferences[]>("/services");
+  const [containers, , reloadContainers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
+  const [creating, setCreating] = useState(false);
+  const consumers = useMemo(() => findConsumers(kind, services ?? [], containers ?? []), [kind, services, containers]);
+  const title = `${kind[0]!.toUpperCase()}${kind.slice(1)}`;
+  useEvents([singular, "service", "container"], () => Promise.all([reload(), reloadServices(), reloadContainers()]));
+  const rows = [...(resources ?? [])]
+    .filter(({ id, name }) =>
+      matchesSearch(searchText(), name, ...consumersOf(consumers, id).map((consumer) => consumer.name)),
+    )
+    .sort((a, b) => compareNames(a.name, b.name));
+
+  const remove = async (resource: T): Promise<void> => {
+    if (
+      !(await askConfirmation({
+        title: `Remove ${singular} ${resource.name}?`,
+        text: removalWarning,
+        action: "Remove",
+        danger: true,
+      }))
+    )
+      return;
+    await runWithToast(
+      () => sendJson("DELETE", `/${kind}/${encodeURIComponent(resource.id)}`),
+      `${resource.name} is removed.`,
+    );
+    await reload();
+  };
+  const removable = canCall(`DELETE /${kind}/{id}`);
+  const allColumns: Column<T>[] = [
+    { title: "Name", width: "30%", sortKey: ({ name }) => name, cell: ({ name }) => <span title={name}>{name}</span> },
+    { title: "Used by", cell: ({ id }) => <ConsumerList consumers={consumersOf(consumers, id)} /> },
+    ...columns,
+  ];
+  const removeColumn: Column<T> = {
+    title: "",
+    width: "92px",
+    numeric: true,
+    cell: (resource) =>
+      !resource.isProtected &&
+      !consumersOf(consumers, resource.id).length && (
+        <button class="small" aria-label={`Remove ${resource.name}`} onClick={() => void remove(resource)}>
+          Remove
+        </button>
+      ),
+  };
+  return (
+    <>
+      <PageHeader title={title} note={resources && <span class="hint">{formatCount(resources.length, singular)}</span>}>
+        <SearchField label={`Search ${kind}`} />
+        {renderCreateDialog && canCall(`POST /${kind}/create`) && (
+          <button class="primary" onClick={() => setCreating(true)}>
+            Create
+          </button>
+        )}
+      </PageHeader>
+      {error ? (
+        <EmptyState title={`The ${kind} could not be read`}>{error}</EmptyState>
+      ) : resources && !resources.length ? (
+        <EmptyState title={`No ${kind} yet`} />
+      ) : (
+        resources && (
+          <Table
+            label={title}
+            rows={rows}
+            rowKey={({ id }) => id}
+            columns={removable ? [...allColumns, removeColumn] : allColumns}
+          />
+        )
+      )}
+      {creating &&
+        renderCreateDialog?.(() => {
+          setCreating(false);
+          void reload();
+        })}
+    </>
+  );
+}
+
+const consumersOf = (consumers: ReadonlyMap<string, Consumer[]>, id: string): readonly Consumer[] =>
+  consumers.get(id) ?? [];

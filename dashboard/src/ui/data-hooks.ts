@@ -1,0 +1,61 @@
+import { useCallback, useEffect, useRef, useState } from "preact/hooks";
+import { getJson, streamJson } from "../api";
+import { canCall } from "../session";
+
+/**
+ * Fetches `path` and returns the data, an error message and a reload function to call after an action. Does not poll.
+ */
+export function useFetch<T>(path: string): [data: T | null, error: string, reload: () => Promise<void>] {
+  const [data, setData] = useState<T | null>(null);
+  const [error, setError] = useState("");
+  const reload = useCallback(async () => {
+    try {
+      setData(await getJson<T>(path));
+      setError("");
+    } catch (error) {
+      setError(error instanceof Error ? error.message : String(error));
+    }
+  }, [path]);
+  useEffect(() => void reload(), [reload]);
+  return [data, error, reload];
+}
+
+const BATCH_WINDOW_MS = 300; // ms; events within this window trigger one callback
+const RECONNECT_DELAY_MS = 3000; // ms; reconnect delay
+const POLL_INTERVAL_MS = 30_000; // ms; poll interval for users who cannot read events
+
+/** Calls `onEvent` on events for objects of the given kinds, or periodically if the user is not allowed to read events. */
+export function useEvents(kinds: readonly string[], onEvent: () => unknown): void {
+  const latest = useRef(onEvent);
+  latest.current = onEvent;
+  useEffect(() => {
+    const stop = new AbortController();
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const scheduleCallback = (): void => {
+      timer ??= setTimeout(() => {
+        timer = undefined;
+        latest.current();
+      }, BATCH_WINDOW_MS);
+    };
+    const path = `/events?filters=${encodeURIComponent(JSON.stringify({ type: kinds }))}`;
+    const watchEvents = async (): Promise<void> => {
+      while (!stop.signal.aborted) {
+        try {
+          for await (const { Action } of streamJson<{ Action: string }>(path, stop.signal))
+            if (!Action.startsWith("exec_")) scheduleCallback();
+        } catch {
+          // The connection notice already reports this failure.
+        }
+        await new Promise((resolve) => setTimeout(resolve, RECONNECT_DELAY_MS));
+        if (!stop.signal.aborted) scheduleCallback();
+      }
+    };
+    const pollTimer = canCall("GET /events") ? undefined : setInterval(scheduleCallback, POLL_INTERVAL_MS);
+    if (!pollTimer) void watchEvents();
+    return () => {
+      stop.abort();
+      clearTimeout(timer);
+      clearInterval(pollTimer);
+    };
+  }, [kinds.join()]);
+}

@@ -1,0 +1,9 @@
+/** Renders the suggested fix for a problem. Text in backticks is formatted as a command. */
+export function SuggestedFix({ step }: { step: string }) {
+  return (
+    <p class="suggested-fix">
+      <strong>Next:</strong>{" "}
+      {step.split("`").map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}
+    </p>
+  );
+}

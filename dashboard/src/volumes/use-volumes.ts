@@ -1,0 +1,28 @@
+import { useEffect } from "preact/hooks";
+import { canCall, session } from "../session";
+import { useEvents, useFetch } from "../ui/data-hooks";
+import { type Volume, mergeVolumes } from "./cluster";
+
+export const VOLUMES_PATH = "/shoal/v1/cluster/volumes";
+const POLL_INTERVAL_MS = 20_000; // ms; poll interval, because replication emits no events
+
+interface LocalVolumes {
+  Volumes: { Name: string }[] | null;
+}
+
+/** Returns the live list of volumes visible to the user. Local volumes come from this node, not from the managers. */
+export function useVolumes(): { volumes: Volume[] | null; error: string; reload: () => Promise<void> } {
+  const [cluster, error, reloadCluster] = useFetch<Volume[]>(VOLUMES_PATH);
+  const [local, , reloadLocal] = useFetch<LocalVolumes>(canCall("GET /volumes") ? "/volumes" : VOLUMES_PATH);
+  const reload = async (): Promise<void> => {
+    await Promise.all([reloadCluster(), reloadLocal()]);
+  };
+  useEvents(["volume", "service", "node"], reload);
+  useEffect(() => {
+    const timer = setInterval(() => document.hidden || void reloadCluster(), POLL_INTERVAL_MS);
+    return () => clearInterval(timer);
+  }, [reloadCluster]);
+  const names = (local?.Volumes ?? []).map(({ Name }) => Name);
+  const volumes = cluster && local && mergeVolumes(cluster, names, session.value?.server ?? "this node");
+  return { volumes, error, reload };
+}
