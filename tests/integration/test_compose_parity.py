@@ -40,7 +40,7 @@ EXPECTED_STARTS = {
     "gets-up": 3,
     "until-well": 2,
 }
-ROOT_OWNED_NOTE = "they are read-only files of root with mode 444"
+ROOT_OWNED_NOTE = "secrets and configs are read-only files owned by root with mode 444"
 KNOWN_DIFFERENCES = {
     r"files [-+]path: /(file|run/secrets/(file|named)) regular file": ROOT_OWNED_NOTE,
     r"files [+]mount: /(inline|secret) ro": ROOT_OWNED_NOTE,
@@ -110,7 +110,7 @@ def test_containers_see_the_same_environment(both: ComposeComparison) -> None:
     for side in (both.compose, both.shoal):
         until(lambda side=side: all(_is_finished(one) for one in side.containers().values()), "all have ended that do")  # type: ignore[misc]
     found = differences(both)
-    manual = (REPO / "docs" / "stacks.md").read_text()
+    manual = (REPO / "docs" / "reference" / "stacks.md").read_text()
     for pattern, sentence in KNOWN_DIFFERENCES.items():
         assert sentence in manual
         assert any(re.match(pattern, line) for line in found), f"no difference any more: {pattern}"
