@@ -48,7 +48,7 @@ def build_wheel(version: str, folder: Path) -> Path:
 
 
 def install(here: SystemdVm, version: str, folder: Path) -> None:
-    """Install the wheel and run `shoald setup`, as docs/install.md describes.
+    """Install the wheel and run `shoald setup`, as docs/guides/install.md describes.
 
     pip runs outside the VM, in the root file system that the VM's disk was built from, because compiling the modules takes
     minutes under emulation.
