@@ -22,7 +22,7 @@ async function readErrorMessage(response: Response): Promise<string> {
   } catch {
     // The body is not JSON. The status is more useful than a third-party error page.
   }
-  return `The server answered with status ${response.status} (${response.statusText || "no reason given"}).`;
+  return `The server responded with status ${response.status} (${response.statusText || "no reason given"}).`;
 }
 
 /** Sends a request like `fetch` and adds the Authorization header. */
@@ -34,7 +34,7 @@ export async function request(path: string, options: RequestInit = {}): Promise<
     response = await fetch(path, { ...options, headers });
   } catch (error) {
     if (options.signal?.aborted) throw error;
-    throw new ApiError("The server does not answer. Check that it runs and that you can reach it.", 0);
+    throw new ApiError("Cannot reach the server. Check that it is running and reachable from this browser.", 0);
   }
   if (response.ok) return response;
   if (response.status === 401) unauthorizedCount.value++;
@@ -112,7 +112,7 @@ export async function* streamBytes(
   }
   if (signal.aborted) return;
   if (!opened) await request(path, { signal }).then((response) => response.body?.cancel()); // WebSockets hide the error, so fetch it over HTTP
-  if (closeEvent?.code !== 1000) throw new ApiError("The server stopped answering.", 0);
+  if (closeEvent?.code !== 1000) throw new ApiError("The server stopped responding.", 0);
 }
 
 /** Streams newline-delimited JSON, yielding one object per line. */

@@ -13,7 +13,7 @@ export interface Health {
 export function nodeHealth(node: Node): Health {
   const reason = node.reason;
   if (node.state !== "ready")
-    return { tone: "bad", label: node.state, reason: reason || "It does not answer the managers." };
+    return { tone: "bad", label: node.state, reason: reason || "The managers cannot reach this node." };
   if (reason) return { tone: "warn", label: "ready", reason };
   if (node.availability === "drain") return { tone: "off", label: "drained", reason };
   if (node.availability === "pause") return { tone: "off", label: "paused", reason };
@@ -26,10 +26,10 @@ export function taskHealth(task: Task, node?: Node): Health {
   switch (task.state) {
     case "running":
       if (node && node.state !== "ready")
-        return { tone: "bad", label: "lost", reason: `Its node ${node.name} is ${node.state}.` };
+        return { tone: "bad", label: "lost", reason: `Node ${node.name} is ${node.state}.` };
       if (task.desired !== "running") return { tone: "off", label: "stopping", reason };
       if (task.healthy === false)
-        return { tone: "warn", label: "unhealthy", reason: reason || "Its health check does not pass." };
+        return { tone: "warn", label: "unhealthy", reason: reason || "The health check is failing." };
       return { tone: reason ? "warn" : "good", label: "running", reason };
     case "failed":
     case "rejected":
@@ -67,8 +67,8 @@ export function serviceHealth(service: Service, tasks: readonly Task[]): Service
   const status = (tone: Tone, label: string): ServiceHealth => ({ running, desired, tone, label, reason });
   if (service.stopped) return status(state === "well" ? "off" : "busy", state === "well" ? "stopped" : "stopping");
   if (service.next && state === "well") return status(reason ? "warn" : "good", rest.running ? "running" : "scheduled");
-  if (!desired) return status("off", service.wanted === 0 ? "scaled to 0" : "no node");
-  if (service.trial?.asked) return status("warn", "to approve");
+  if (!desired) return status("off", service.wanted === 0 ? "scaled to 0" : "no eligible node");
+  if (service.trial?.asked) return status("warn", "awaiting approval");
   if (state === "well") return status("good", completed === desired ? "complete" : "running");
   if (state === "changing") {
     if (update === "rollback_started") return status("busy", "rolling back");
@@ -79,7 +79,7 @@ export function serviceHealth(service: Service, tasks: readonly Task[]): Service
   if (state === "failing")
     return { ...status(hasMajority ? "warn" : "bad", state), reason: reason.replace(/^its tasks keep failing: /, "") };
   if (running >= desired) return status("warn", "running");
-  return status(hasMajority ? "warn" : "bad", running ? "incomplete" : "down");
+  return status(hasMajority ? "warn" : "bad", running ? "degraded" : "down");
 }
 
 function healthFromTasks(service: Service, tasks: readonly Task[]): NonNullable<Service["health"]> {

@@ -84,7 +84,7 @@ async function readWatchStream(stop: AbortSignal, onActivity: () => void): Promi
 export async function watchCluster(stop: AbortSignal): Promise<void> {
   let backoff = 500;
   while (!stop.aborted) {
-    let reason = "The server ended the connection.";
+    let reason = "The server closed the connection.";
     try {
       await readWatchStream(stop, () => (backoff = 500));
     } catch (error) {

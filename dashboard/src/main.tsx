@@ -22,7 +22,7 @@ function App() {
   return (
     <EmptyState title="The dashboard could not start">
       <p>{sessionError.value}</p>
-      <button onClick={() => void loadSession()}>Try again</button>
+      <button onClick={() => void loadSession()}>Retry</button>
     </EmptyState>
   );
 }

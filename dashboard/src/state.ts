@@ -22,7 +22,7 @@ export interface Service {
   wanted: number | null; // desired concurrent tasks; null if the count depends on the nodes
   image: string;
   ports: string[];
-  urls?: string[]; // URLs of its web addresses
+  urls?: string[]; // URLs of its domains
   stopped?: boolean; // stopped by a user
   follows?: string; // description of the autoscaling rule
   version?: number; // the spec version that all tasks should run

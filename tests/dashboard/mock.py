@@ -102,9 +102,7 @@ def generate_routes(cluster):
     port_conflicts = {"host-3": "nginx has port 443"}
     routes = []
     for i, service in enumerate(candidate for candidate in cluster["services"] if candidate["urls"]):
-        error = {1: "its certificate is on the way", 2: "shop8.example.com: DNS has no address for it (NXDOMAIN)"}.get(
-            i
-        )
+        error = {1: "the certificate is being issued", 2: "shop8.example.com: DNS lookup failed (NXDOMAIN)"}.get(i)
         until = None if error else (now + timedelta(days=80 - i)).isoformat()
         validity = {"Since": (now - timedelta(days=10 + i)).isoformat(), "Until": until}
         routes.append(
@@ -124,7 +122,7 @@ def generate_routes(cluster):
                 ],
                 "Nodes": port_conflicts,
                 "Steps": {
-                    "node host-3: nginx has port 443": "free it, or let DNS name other nodes; `ss -lntp` shows more"
+                    "node host-3: nginx has port 443": "free the port or point DNS at other nodes; see `ss -lntp`"
                 },
             }
         )
@@ -141,7 +139,7 @@ def generate_volumes(cluster):
         {"Moving": hosts[1]["name"]},
         {"Home": hosts[-1]["name"]},
         {"Aside": [{"Node": hosts[1]["name"], "Name": "data.before-2"}]},
-        {"Trouble": f"no other node can have a copy: too little free space for 40GB: {hosts[1]['name']}", "Copies": []},
+        {"Trouble": f"no node can hold a replica: less than 40GB free on {hosts[1]['name']}", "Copies": []},
     ]
     volumes = [{"Name": "cache", "Home": "", "Nodes": [{"Name": hosts[0]["name"], "State": "ready"}], "Services": []}]
     for service, state in zip(cluster["services"], states, strict=False):

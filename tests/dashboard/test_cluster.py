@@ -49,11 +49,11 @@ def desired_replicas(services, name):
 def test_overview_lists_failures_first_with_reason(page, services):
     """The reason contains markup from the user's command, which must be escaped."""
     navigate(page, "")
-    expect(page.get_by_role("heading", name="All is well")).to_be_visible()
+    expect(page.get_by_role("heading", name="Cluster is healthy")).to_be_visible()
     expect(page.locator(".overview-card")).to_have_count(2)
     services.create("fine", "--replicas", "2")
     services.create("broken", "--restart-condition", "none", command=(XSS_PAYLOAD,))
-    problems = page.get_by_role("region", name="What is wrong")
+    problems = page.get_by_role("region", name="Problems")
     expect(problems.get_by_role("link").first).to_contain_text("broken is down")
     expect(problems.get_by_role("link").first).to_contain_text("<b>bold</b>")
     assert page.locator("main b, main img").count() == 0
@@ -65,11 +65,11 @@ def test_overview_lists_failures_first_with_reason(page, services):
 def test_scaling(page, services):
     id = services.create("web")
     navigate(page, "services", id)
-    tasks = page.get_by_role("table", name="Tasks over time, by slot")
+    tasks = page.get_by_role("table", name="Task history by slot")
     expect(tasks.get_by_text("running")).to_have_count(1)
     button(page, "Scale").click()
-    page.get_by_label("Tasks", exact=True).fill("3")
-    button(page, "Run 3 tasks").click()
+    page.get_by_label("Replicas", exact=True).fill("3")
+    button(page, "Scale to 3 replicas").click()
     expect(tasks.get_by_text("running")).to_have_count(3)
     assert desired_replicas(services, "web") == 3
 
@@ -80,10 +80,10 @@ def test_approving_an_update(cluster, page, services):
     services.until_running("web", 2)
     cluster[0].shoal("service", "update", "--update-canary", "1", "--env-add", "V=2", "web")
     navigate(page, "services", id)
-    expect(page.locator("h1 + *")).to_contain_text("to approve")
-    versions = page.get_by_role("table", name="Versions side by side")
+    expect(page.locator("h1 + *")).to_contain_text("awaiting approval")
+    versions = page.get_by_role("table", name="Version comparison")
     expect(versions.get_by_role("row", name=re.compile("New 1 0 0"))).to_be_visible()
-    expect(versions.get_by_role("row", name=re.compile("Before 1 0 0"))).to_be_visible()
+    expect(versions.get_by_role("row", name=re.compile("Previous 1 0 0"))).to_be_visible()
     button(page, "Approve").click()
     services.until_update("web", "completed")
     expect(versions).to_have_count(0)
@@ -95,7 +95,7 @@ def test_running_a_job_now(cluster, page, services):
     navigate(page, "services", id)
     expect(page.get_by_text("Next run")).to_be_visible()
     button(page, "Run now").click()
-    runs = page.get_by_role("table", name="Last runs")
+    runs = page.get_by_role("table", name="Recent runs")
     expect(runs.get_by_role("row", name=re.compile("1 failed .*no room 28"))).to_be_visible()
 
 
@@ -109,8 +109,8 @@ def test_rebalancing(cluster, page, services):
     button(page, "Rebalance").click()
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_role("row", name=re.compile(r"web\.\d"))).to_have_count(1)
-    dialog.get_by_label("By itself").check()
-    button(dialog, "Move them").click()
+    dialog.get_by_label("Rebalance automatically").check()
+    button(dialog, "Move tasks").click()
     until(lambda: worker in {task["NodeID"] for task in services.running("web")}, "a task has moved")
     assert manager.ask("/shoal/v1/cluster/balance")["Always"]
     manager.shoal("swarm", "update", "--rebalance=false")
@@ -119,8 +119,8 @@ def test_rebalancing(cluster, page, services):
 def test_registry_credentials_list_tracks_login_and_logout(cluster, page):
     manager, port = cluster[0], free_port()
     navigate(page, "images")
-    row = page.get_by_role("table", name="Accounts for registries").get_by_role(
-        "row", name=f"localhost:{port} ok robot"
+    row = page.get_by_role("table", name="Registry credentials").get_by_role(
+        "row", name=f"localhost:{port} healthy robot"
     )
     with docker_registry(manager, port, account=("robot", "hush")):
         manager.shoal("registry", "login", "-u", "robot", "--password-stdin", f"localhost:{port}", stdin="hush")
@@ -135,9 +135,9 @@ def test_updating_and_rolling_back(page, services):
     navigate(page, "services", id)
     button(page, "Update").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog.get_by_text("Nothing changes yet.")).to_be_visible()
+    expect(dialog.get_by_text("No changes.")).to_be_visible()
     dialog.get_by_label("Environment").fill(f"MODE={XSS_PAYLOAD}\nKEPT=1")
-    dialog.get_by_label("Tasks", exact=True).fill("2")
+    dialog.get_by_label("Replicas", exact=True).fill("2")
     plan = dialog.locator(".plan")
     expect(plan).to_contain_text("environment.MODE")
     expect(plan.locator("ins").filter(has_text="<b>bold</b>")).to_be_visible()
@@ -161,14 +161,14 @@ def test_all_settings_are_shown_and_kept(page, services):
         {"Env": ["A=1"], "Ulimits": [{"Name": "nofile", "Soft": 5, "Hard": 6}], "Hostname": "www"}, Name="web"
     )
     navigate(page, "services", id)
-    expect(page.get_by_role("region", name="Program")).to_contain_text("sleep 100000")
+    expect(page.get_by_role("region", name="Container")).to_contain_text("sleep 100000")
     expect(page.get_by_role("region", name="Other")).to_contain_text("nofile")
     button(page, "Update").click()
     dialog = page.get_by_role("dialog")
-    dialog.get_by_text("Limits", exact=True).click()
-    dialog.get_by_label("Memory at most").fill("much")
-    expect(dialog.get_by_text("much is no size")).to_be_visible()
-    dialog.get_by_label("Memory at most").fill("64M")
+    dialog.get_by_text("Resources", exact=True).click()
+    dialog.get_by_label("Memory limit").fill("much")
+    expect(dialog.get_by_text('Invalid size "much"')).to_be_visible()
+    dialog.get_by_label("Memory limit").fill("64M")
     expect(dialog.locator(".plan")).to_contain_text("deploy.resources.limits.MemoryBytes")
     button(dialog, "Update").click()
     expect(dialog).to_be_hidden()
@@ -176,7 +176,7 @@ def test_all_settings_are_shown_and_kept(page, services):
     assert template["Resources"]["Limits"]["MemoryBytes"] == 64 << 20
     assert template["ContainerSpec"]["Ulimits"][0]["Hard"] == 6
     assert template["ContainerSpec"]["Hostname"] == "www"
-    expect(page.get_by_role("region", name="Limits")).to_contain_text("64M")
+    expect(page.get_by_role("region", name="Resources")).to_contain_text("64M")
 
 
 def test_create_secret_show_its_services_and_remove_it(page, cluster, services):
@@ -187,7 +187,7 @@ def test_create_secret_show_its_services_and_remove_it(page, cluster, services):
     dialog.get_by_label("Content").fill("geheim ü")
     button(dialog, "Create").click()
     row = page.get_by_role("table", name="Secrets").locator("tbody tr")
-    expect(row).to_contain_text("nobody")
+    expect(row).to_contain_text("unused")
     services.create("web", "--secret", "password")
     expect(row.get_by_role("link", name="web")).to_be_visible()
     expect(button(page, "Remove password")).to_have_count(0)
@@ -211,7 +211,7 @@ def test_standalone_container_logs_stop_start_and_remove(page, cluster):
     expect(button(page, "Stop")).to_be_visible()
     button(page, "Remove").click()
     button(page.get_by_role("dialog"), "Remove").click()
-    expect(page.get_by_text("No containers outside of services")).to_be_visible()
+    expect(page.get_by_text("No standalone containers")).to_be_visible()
 
 
 def test_update_to_missing_image_shows_error(page, services):
@@ -270,12 +270,12 @@ def test_pause_drain_and_activate_node(page, cluster, services):
     tasks = page.get_by_role("table", name="Tasks")
     expect(tasks.get_by_text("running").first).to_be_visible()
     button(page, "Pause").click()
-    expect(page.get_by_text("no (paused)")).to_be_visible()
+    expect(page.locator(".properties")).to_contain_text("paused")
     button(page, "Drain").click()
     button(page.get_by_role("dialog"), "Drain").click()
-    expect(page.get_by_text("No task runs here")).to_be_visible()
+    expect(page.get_by_text("No tasks on this node")).to_be_visible()
     button(page, "Activate").click()
-    expect(page.get_by_text("yes", exact=True)).to_be_visible()
+    expect(page.locator(".properties")).to_contain_text("active")
 
 
 def test_promote_and_demote_node(page, cluster):
@@ -316,7 +316,7 @@ def test_add_test_and_remove_notification_receiver(page, cluster):
     button(page, "Add").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Name").fill("ops")
-    dialog.get_by_role("textbox", name="Address").fill("https://127.0.0.1:1/secret")
+    dialog.get_by_role("textbox", name="URL").fill("https://127.0.0.1:1/secret")
     dialog.get_by_label("quorum").check()
     button(dialog, "Add").click()
     expect(page.get_by_role("cell", name="https://127.0.0.1:1", exact=True)).to_be_visible()
@@ -324,7 +324,7 @@ def test_add_test_and_remove_notification_receiver(page, cluster):
     expect(page.get_by_text("no message could be sent to https://127.0.0.1:1")).to_be_visible()
     button(page, "Remove").click()
     button(page.get_by_role("dialog"), "Remove").click()
-    expect(page.get_by_text("Nobody is told when something fails")).to_be_visible()
+    expect(page.get_by_text("No notification receivers")).to_be_visible()
 
 
 def test_stack_rollback_and_removal(page, cluster, services, tmp_path):
@@ -338,17 +338,17 @@ def test_stack_rollback_and_removal(page, cluster, services, tmp_path):
     navigate(page, "stacks")
     page.get_by_role("link", name="shop", exact=True).click()
     expect(page.get_by_role("link", name="shop_web")).to_be_visible()
-    button(page, "Go back to it").click()
+    button(page, "Roll back").click()
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_text("environment.MODE").first).to_be_visible()
-    button(dialog, "Go back").click()
+    button(dialog, "Roll back").click()
     expect(dialog).to_be_hidden()
     until(
         lambda: services.inspect("shop_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["MODE=one"],
         "the stack is rolled back",
     )
-    button(page, "Take down").click()
-    button(page.get_by_role("dialog"), "Take down").click()
+    button(page, "Remove").click()
+    button(page.get_by_role("dialog"), "Remove").click()
     expect(page.get_by_text("No stacks yet")).to_be_visible()
 
 
@@ -358,16 +358,16 @@ def test_volume_replication_backup_move_and_removal(cluster, page, services, tmp
     services.create("db", "--mount", "type=volume,source=data,target=/data,volume-label=shoal.copies=1")
     navigate(page, "volumes")
     row = page.get_by_role("table", name="Volumes").locator("tbody tr").filter(has_text="data")
-    expect(row).to_contain_text("copied")
+    expect(row).to_contain_text("replicated")
     row.get_by_role("link", name="data", exact=True).click()
-    replicas = page.get_by_role("table", name="Copies")
-    expect(replicas).to_contain_text("there")
+    replicas = page.get_by_role("table", name="Replicas")
+    expect(replicas).to_contain_text("ready")
 
     button(page, "Back up").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog.get_by_label("To")).to_have_value("nas")
+    expect(dialog.get_by_label("Backup target")).to_have_value("nas")
     button(dialog, "Back up").click()
-    expect(page.get_by_text("data is saved in nas.")).to_be_visible()
+    expect(page.get_by_text("Backed up data to nas.")).to_be_visible()
 
     def primary_ids():
         return [volume["HomeID"] for volume in node.ask("/shoal/v1/cluster/volumes") if volume["Name"] == "data"]
@@ -381,5 +381,5 @@ def test_volume_replication_backup_move_and_removal(cluster, page, services, tmp
     services.remove_all()
     button(page, "Remove").click()
     button(dialog, "Remove").click()
-    expect(page.get_by_text("data is removed.")).to_be_visible()
+    expect(page.get_by_text("Removed data.")).to_be_visible()
     until(lambda: not primary_ids(), "the volume is deleted")

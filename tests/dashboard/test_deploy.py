@@ -35,12 +35,12 @@ def shoald() -> Iterator[Daemon]:
 def show_plan(page: Page, stack: str, text: str) -> None:
     page.get_by_label("Stack", exact=True).fill(stack)
     page.get_by_label("Compose file").fill(text)
-    button(page, "Show the plan").click()
+    button(page, "Preview changes").click()
 
 
 def deploy(page: Page, stack: str) -> None:
     button(page, f"Deploy {stack}").click()
-    expect(page.get_by_text(f"{stack} is as wanted.")).to_be_visible()
+    expect(page.get_by_text(f"{stack} is up to date.")).to_be_visible()
 
 
 def test_compose_errors_link_to_their_line(page: Page) -> None:
@@ -71,7 +71,7 @@ def test_stack_is_planned_deployed_updated_and_rolled_back(page: Page, shoald: D
     deploy(page, "shop")
 
     page.get_by_label("Revision").select_option(value="1")
-    button(page, "Plan going back").click()
+    button(page, "Preview rollback").click()
     expect(steps.locator("ins")).to_have_text("<b>red</b>")
     deploy(page, "shop")
     assert "COLOUR=<b>red</b>" in shoald.docker(*INSPECT, "shop_web")
@@ -81,13 +81,13 @@ def test_the_file_of_a_stack_can_be_edited(page: Page) -> None:
     show_plan(page, "blog", COMPOSE_FILE)
     deploy(page, "blog")
     open_route(page, "deploy?stack=blog", fresh=True)
-    button(page, "Edit its file").click()
+    button(page, "Load into editor").click()
     text = page.get_by_label("Compose file")
     expect(text).to_have_value(
         'services:\n  web:\n    command: sleep 100000\n    environment:\n      COLOUR: "<b>red</b>"\n    image: busybox\n'
     )
-    button(page, "Show the plan").click()
-    expect(page.get_by_text("Nothing changes: blog is as the file says.")).to_be_visible()
+    button(page, "Preview changes").click()
+    expect(page.get_by_text("No changes: blog already matches the compose file.")).to_be_visible()
     expect(button(page, "Deploy blog")).to_have_count(0)
 
 

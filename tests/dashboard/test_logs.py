@@ -64,18 +64,18 @@ def test_service_log_streams_and_escapes_markup(page: Page) -> None:
 
 def test_search_highlights_and_filters_lines(page: Page) -> None:
     select_by_label(page, "Service", "talk")
-    search = page.get_by_label("Search in the log")
+    search = page.get_by_label("Search logs")
     search.fill("COUNT 2 ")
     expect(page.locator("output")).to_have_text("2 lines")
     search.press("Enter")
     expect(page.locator("output")).to_have_text("2 of 2")
     expect(page.locator(".logs-line.current mark")).to_have_text("count 2 ")
-    page.get_by_label("Only matches").check()
+    page.get_by_label("Matches only").check()
     expect(page.locator(".logs-line[data-line]")).to_have_count(2)
 
 
 def test_stack_logs_filter_by_level_and_field(page: Page) -> None:
-    select_by_label(page, "Service", "All of shop")
+    select_by_label(page, "Service", "All services in shop")
     lines = page.locator(".logs-line[data-line]")
     expect(lines.filter(has_text="json.1")).to_have_count(2)
     expect(page.locator(".logs-line.error")).to_contain_text("no answer of <b>db</b> status=500")
@@ -87,7 +87,7 @@ def test_stack_logs_filter_by_level_and_field(page: Page) -> None:
     expect(lines).to_contain_text("served")
     page.get_by_role("heading", name="Logs").click()
     page.keyboard.press("/")
-    expect(page.get_by_label("Search in the log")).to_be_focused()
+    expect(page.get_by_label("Search logs")).to_be_focused()
 
 
 def test_logs_filter_by_task(page: Page) -> None:
@@ -110,7 +110,7 @@ def test_pause_freezes_output_until_resumed(page: Page, shoald: Daemon) -> None:
     before, logged = rendered_counters(page, "talk.1"), count_logged_lines()
     until(lambda: count_logged_lines() > logged + 6, "the tasks have logged more lines", every=0.3)
     assert rendered_counters(page, "talk.1") == before
-    button(page, "Go on").click()
+    button(page, "Resume").click()
     until(lambda: max(rendered_counters(page, "talk.1")) > max(before) + 2, "the log resumes")
 
 
@@ -120,12 +120,12 @@ def test_long_log_is_virtualized_and_keeps_scroll_position(page: Page) -> None:
     assert page.locator(".logs-line").count() < 150
     log = page.get_by_role("region", name="Log")
     log.press("Home")
-    expect(button(page, "To the end")).to_be_visible()
+    expect(button(page, "Jump to latest")).to_be_visible()
     first = page.locator(".logs-line[data-line='0']")
     expect(first).to_be_in_viewport()
     page.get_by_label("Wrap").uncheck()
     expect(first).to_be_in_viewport()
-    button(page, "To the end").click()
+    button(page, "Jump to latest").click()
     expect(page.locator(".logs-line[data-line]").last).to_be_in_viewport()
 
 
@@ -148,7 +148,7 @@ def test_tty_tasks_and_exited_tasks_have_logs(page: Page) -> None:
     select_by_label(page, "Service", "once")
     page.get_by_label("Task", exact=True).select_option(index=1)
     expect(page.locator(".logs-text").filter(has_text="said once")).to_be_visible()
-    expect(page.locator(".logs-state")).to_contain_text("It has ended")
+    expect(page.locator(".logs-state")).to_contain_text("Log complete")
 
 
 def test_lost_connection_is_shown_and_log_resumes_without_gaps(page: Page, shoald: Daemon) -> None:
@@ -160,8 +160,8 @@ def test_lost_connection_is_shown_and_log_resumes_without_gaps(page: Page, shoal
     last = max(rendered_counters(page, "talk.1"))
     shoald.start()
     until(lambda: max(rendered_counters(page, "talk.1")) > last + 3, "the log resumes", timeout=60)
-    page.get_by_label("Search in the log").fill("count")
-    page.get_by_label("Only matches").check()
+    page.get_by_label("Search logs").fill("count")
+    page.get_by_label("Matches only").check()
     counters = rendered_counters(page, "talk.1")
     assert counters == [*range(counters[0], counters[0] + len(counters))]
     expect(page.locator(".connection-banner")).to_have_count(0)

@@ -90,7 +90,7 @@ def test_lists_show_states_at_every_width(visit, serve, width):
         state = page.get_by_role("columnheader", name="State")
         assert state.bounding_box()["width"] >= 90, route
     page.get_by_label("Search tasks").fill("nothing like this")
-    expect(page.get_by_text("Nothing matches")).to_be_visible()
+    expect(page.get_by_text("No matches")).to_be_visible()
 
 
 # Records each page's scroll position at the moment its title appears.
@@ -151,13 +151,13 @@ def test_buttons_match_role_permissions(visit, serve):
     server = serve(12)
     server.mock.token, server.mock.role = "secret", "deploy"
     page = visit(server.address)
-    page.get_by_label("Your token").fill("secret")
+    page.get_by_label("Access token").fill("secret")
     page.keyboard.press("Enter")
     for route, name, buttons in (
         ("services/service0000", "shop_web", ["Scale", "Update", "Roll back", "Restart", "Remove"]),
         ("services/service0001", "blog_api", []),
         ("nodes/node0000", "host-1", []),
-        ("web", "Web addresses", []),
+        ("web", "Domains", []),
         ("web/shop0.example.com", "shop0.example.com", []),
         ("volumes", "Volumes", []),
         ("volumes/shop_web_data", "shop_web_data", []),
@@ -167,7 +167,7 @@ def test_buttons_match_role_permissions(visit, serve):
         expect(page.locator("header button")).to_have_text(buttons)
     links = page.get_by_role("navigation", name="Pages")
     expect(links.get_by_role("link", name="Secrets")).to_be_visible()
-    expect(links.get_by_role("link", name="Messages")).to_have_count(0)
+    expect(links.get_by_role("link", name="Notifications")).to_have_count(0)
 
 
 def test_expired_session_shows_login(visit, serve):
@@ -176,16 +176,16 @@ def test_expired_session_shows_login(visit, serve):
     expect(page.get_by_text("3 nodes")).to_be_visible()
     server.mock.token = "new"
     server.run_in_loop(server.mock.close_streams)
-    expect(page.get_by_label("Your token")).to_be_visible()
+    expect(page.get_by_label("Access token")).to_be_visible()
 
 
 def test_keyboard_only_navigation(visit, serve):
-    """Skip the navigation, search a list, then open and close a dialog."""
+    """Skip to content, search a list, then open and close a dialog."""
     server = serve(12)
     page = visit(f"{server.address}#/services")
     expect(page.locator("tbody a").first).to_be_visible()
     page.keyboard.press("Tab")
-    expect(page.get_by_text("Skip the navigation")).to_be_focused()
+    expect(page.get_by_text("Skip to content")).to_be_focused()
     page.keyboard.press("Enter")
     page.keyboard.press("Tab")
     expect(page.get_by_label("Search services")).to_be_focused()
@@ -238,10 +238,10 @@ def test_pages_fit_phone_width_and_have_enough_contrast(visit, serve, scheme):
 def test_color_scheme_choice_survives_reload(visit, serve):
     server = serve(12)
     page = visit(server.address, color_scheme="light")
-    page.get_by_role("button", name="Colours: system. Change to light").click()
-    page.get_by_role("button", name="Colours: light. Change to dark").click()
+    page.get_by_role("button", name="Theme: system. Switch to light").click()
+    page.get_by_role("button", name="Theme: light. Switch to dark").click()
     page.reload()
-    expect(page.get_by_role("button", name="Colours: dark. Change to system")).to_be_visible()
+    expect(page.get_by_role("button", name="Theme: dark. Switch to system")).to_be_visible()
     assert page.evaluate("getComputedStyle(document.documentElement).colorScheme") == "dark"
 
 
@@ -254,10 +254,10 @@ def test_rejected_action_shows_error(visit, serve):
 
 def test_removing_data_of_former_primary_requires_confirmation(visit, serve):
     page = visit(f"{serve(12).address}#/volumes")
-    page.get_by_role("row").filter(has_text="set aside").get_by_role("link").first.click()
+    page.get_by_role("row").filter(has_text="leftover data").get_by_role("link").first.click()
     page.get_by_role("button", name="Remove data.before-2").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text("What was written there last may be nowhere else.")
+    expect(dialog).to_contain_text("It may contain writes that were never replicated.")
     with page.expect_request("**/shoal/v1/cluster/volumes/data.before-2") as request_info:
         dialog.get_by_role("button", name="Remove").click()
     assert request_info.value.method == "DELETE"

@@ -62,7 +62,7 @@ def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -
         with closing(browser.browser_type.launch(executable_path=launcher, args=CHROMIUM_FLAGS)) as node_browser:
             page = node_browser.new_context(ignore_https_errors=True).new_page()
             page.goto(f"https://{shoald.address}:2376/dashboard/#/nodes")
-            button(page, "Sign in by 127.0.0.1").click()
+            button(page, "Sign in with 127.0.0.1").click()
             _approve(page, "ann")
             expect(button(page, "Log out ann")).to_be_visible()
             assert page.url == f"https://{shoald.address}:2376/dashboard/#/nodes"
@@ -71,7 +71,7 @@ def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -
             _check_cli_login(shoald, page, tmp_path)
             page.goto(f"https://{shoald.address}:2376/dashboard/")
             shoald.shoal("user", "rm", "ann")
-            expect(page.get_by_label("Your token")).to_be_visible()
+            expect(page.get_by_label("Access token")).to_be_visible()
 
 
 def _check_cli_login(shoald: Daemon, page: Page, directory: Path) -> None:

@@ -43,7 +43,7 @@ def test_shell_runs_commands_and_reports_exit_code(page: Page) -> None:
     type_command(page, "echo $((6*7)) $TERM '<b>bold</b>'")
     expect(terminal_rows(page)).to_contain_text("42 xterm-256color <b>bold</b>")
     type_command(page, "exit 3")
-    expect(page.locator(".terminal-state")).to_have_text("The program has ended with exit code 3.")
+    expect(page.locator(".terminal-state")).to_have_text("Process exited with code 3.")
 
 
 def test_terminal_resizes_with_window(page: Page) -> None:
@@ -86,22 +86,22 @@ def test_terminals_stay_open_across_navigation(page: Page) -> None:
     expect(terminal_rows(page)).to_contain_text("this is 1")
     page.keyboard.press("Control+F6")
     expect(tabs.get_by_text("web.1")).to_be_focused()
-    button(page, "Close the terminal of web.1").click()
+    button(page, "Close terminal web.1").click()
     expect(tabs.get_by_text("web.1")).to_have_count(0)
     expect(terminal_rows(page)).not_to_contain_text("this is 1")
 
 
 def test_custom_command_runs_and_missing_shell_fails(page: Page) -> None:
     select_by_label(page, "Service", "web")
-    select_by_label(page, "Shell", "Another program…")
-    page.get_by_label("Program").fill("echo only this")
+    select_by_label(page, "Shell", "Custom command…")
+    page.get_by_label("Command").fill("echo only this")
     button(page, "Open").click()
     expect(terminal_rows(page)).to_contain_text("only this")
-    expect(page.locator(".terminal-state")).to_contain_text("exit code 0")
+    expect(page.locator(".terminal-state")).to_contain_text("exited with code 0")
     select_by_label(page, "Shell", "zsh")
     button(page, "Open").click()
     expect(terminal_rows(page)).to_contain_text("zsh")
-    expect(page.locator(".terminal-state")).to_contain_text("ended")
+    expect(page.locator(".terminal-state")).to_contain_text("exited")
 
 
 def test_task_url_opens_terminal_only_once(page: Page, shoald: Daemon) -> None:
@@ -124,14 +124,14 @@ def test_closing_terminal_kills_its_processes(page: Page, shoald: Daemon) -> Non
     open_terminal(page, "db")
     type_command(page, "sleep 1000")
     until(lambda: process_count() == 3, "the shell and its child are running")
-    button(page, "Close the terminal of db.1").click()
+    button(page, "Close terminal db.1").click()
     until(lambda: process_count() == 1, "both have exited")
 
 
 def test_lost_connection_is_shown(page: Page, shoald: Daemon) -> None:
     open_terminal(page)
     shoald.kill()
-    expect(page.locator(".terminal-state")).to_contain_text("The connection is lost")
+    expect(page.locator(".terminal-state")).to_contain_text("Connection lost")
     shoald.start()
     expect(page.locator(".connection-banner")).to_have_count(0)
     button(page, "Open").click()

@@ -29,7 +29,7 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
             # set by an earlier release
             page.context.add_cookies([{"name": "shoal_token", "value": token, "url": host}])
             page.reload()
-            field = page.get_by_label("Your token")
+            field = page.get_by_label("Access token")
             expect(field).to_be_focused()
             assert page.context.cookies() == []
             for text, expected in (("wrong ä", "this token is no user's"), (token, "1 node, 1 service")):
@@ -49,7 +49,7 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
             assert page.context.cookies() == []
             other = page.context.new_page()
             other.goto(url)
-            expect(other.get_by_label("Your token")).to_be_visible()
+            expect(other.get_by_label("Access token")).to_be_visible()
             button(page, "Log out ann").click()
             expect(field).to_be_visible()
             assert page.evaluate("sessionStorage.length + localStorage.length") == 0

@@ -55,22 +55,22 @@ def test_route_shows_certificate_and_traffic_and_can_be_renewed(
     node: tuple[Daemon, Services], acme_server: Pebble, page: Page
 ) -> None:
     shoald, services = node
-    expect(page.get_by_text("No web addresses yet")).to_be_visible()
+    expect(page.get_by_text("No domains yet")).to_be_visible()
     button(page, "Certificates and proxies").click()
     dialog = page.get_by_role("dialog")
-    dialog.get_by_label("Authority, by its ACME directory").fill(acme_server.directory)
-    dialog.get_by_label("Its root certificates").fill(acme_server.roots)
-    dialog.get_by_label("Networks of proxies").fill("10.1.0.0/99")
-    button(dialog, "Change").click()
+    dialog.get_by_label("Certificate authority (ACME directory URL)").fill(acme_server.directory)
+    dialog.get_by_label("CA root certificates").fill(acme_server.roots)
+    dialog.get_by_label("Trusted proxy networks").fill("10.1.0.0/99")
+    button(dialog, "Save").click()
     expect(dialog.get_by_text("invalid network '10.1.0.0/99'")).to_be_visible()
-    dialog.get_by_label("Networks of proxies").fill("10.1.0.0/16")
-    button(dialog, "Change").click()
+    dialog.get_by_label("Trusted proxy networks").fill("10.1.0.0/16")
+    button(dialog, "Save").click()
     expect(dialog).to_be_hidden()
     assert shoald.ask(f"{PATH}/settings")["Trusted"] == ["10.1.0.0/16"]
 
     services.create_of({"Command": [*WEB]}, Name="shop", Web=[{"Host": HOST, "Port": 80, "Rate": "100/s"}])
-    row = page.get_by_role("table", name="Web addresses").locator("tbody tr")
-    expect(row).to_contain_text("ok")
+    row = page.get_by_role("table", name="Domains").locator("tbody tr")
+    expect(row).to_contain_text("healthy")
     expect(row).to_contain_text("Pebble Intermediate")
     expect(row).to_contain_text("rate: 100/s")
     row.get_by_role("link", name=HOST, exact=True).click()
@@ -87,12 +87,12 @@ def test_route_shows_certificate_and_traffic_and_can_be_renewed(
     until(shows_request_rate, "the page shows requests")
     (before,) = shoald.ask(PATH)
     button(page, "Renew certificate").click()
-    expect(page.get_by_text(f"The cluster asks for a new certificate for {HOST}.")).to_be_visible()
+    expect(page.get_by_text(f"Requested a new certificate for {HOST}.")).to_be_visible()
     until(lambda: shoald.ask(PATH)[0]["Until"] != before["Until"], "a new certificate")
 
     page.get_by_role("link", name="shop", exact=True).click()
     expect(page.locator("h1")).to_have_text("shop")
-    page.get_by_role("region", name="Web addresses").get_by_role("link", name=HOST).click()
+    page.get_by_role("region", name="Domains").get_by_role("link", name=HOST).click()
     expect(page.locator("h1")).to_have_text(HOST)
 
 

@@ -18,18 +18,18 @@ interface ContainerDetails {
   NetworkSettings: { Networks?: Record<string, { IPAddress?: string }> };
 }
 
-const PAST_TENSE = { start: "starts", stop: "is stopped", restart: "is restarted" };
+const PAST_TENSE = { start: "Started", stop: "Stopped", restart: "Restarted" };
 
 function Actions({ container: { id, name, state }, reload }: { container: Container; reload: () => Promise<void> }) {
   const isRunning = state === "running";
   const actionHandler = (action: keyof typeof PAST_TENSE) => async () => {
-    await runWithToast(() => sendJson("POST", `/containers/${id}/${action}`), `${name} ${PAST_TENSE[action]}.`);
+    await runWithToast(() => sendJson("POST", `/containers/${id}/${action}`), `${PAST_TENSE[action]} ${name}.`);
     await reload();
   };
   const remove = async (): Promise<void> => {
-    const text = `${isRunning ? "It is stopped, and what" : "What"} it has written outside of its volumes is lost.`;
+    const text = `${isRunning ? "The container will be stopped. " : ""}Data that is not stored in a volume will be lost.`;
     if (!(await askConfirmation({ title: `Remove ${name}?`, text, action: "Remove", danger: true }))) return;
-    if (await runWithToast(() => sendJson("DELETE", `/containers/${id}?force=1`), `${name} is removed.`))
+    if (await runWithToast(() => sendJson("DELETE", `/containers/${id}?force=1`), `Removed ${name}.`))
       navigate(pageUrl("containers"));
     await reload();
   };
@@ -72,8 +72,8 @@ export function ContainerDetail({ container, reload }: { container: Container; r
           ["Compose project", container.project],
           ["Ports", container.ports.join(", ")],
           ["Created", <RelativeTime at={container.created} />],
-          ["Restarts", details?.HostConfig.RestartPolicy?.Name],
-          ["Id", <span class="mono">{container.id.slice(0, 12)}</span>],
+          ["Restart policy", details?.HostConfig.RestartPolicy?.Name],
+          ["ID", <span class="mono">{container.id.slice(0, 12)}</span>],
         ]}
       />
       {error && <p class="error-text">{error}</p>}
@@ -84,9 +84,9 @@ export function ContainerDetail({ container, reload }: { container: Container; r
               "Command",
               renderLines([commandCodec.format([...(details.Config.Entrypoint ?? []), ...(details.Config.Cmd ?? [])])]),
             ],
-            ["Variables", renderLines(details.Config.Env)],
+            ["Environment", renderLines(details.Config.Env)],
             [
-              "Volumes and folders",
+              "Mounts",
               renderLines(
                 details.Mounts.map(
                   (mount) => `${mount.Name ?? mount.Source}:${mount.Destination}${mount.RW ? "" : ":ro"}`,

@@ -38,13 +38,13 @@ export default function Containers({ segments: [id] }: PageProps) {
           {text}
         </Notice>
       ))}
-      {id && <EmptyState title="There is no such container (any more)" />}
+      {id && <EmptyState title="Container not found" />}
       {listing.containers.length ? (
         <ContainerTable containers={listing.containers} />
       ) : (
-        <EmptyState title="No containers outside of services">
-          Those of <code>docker run</code> and <code>docker compose</code> appear here: of this node, and of those that
-          run <code>shoald --managers-reach all</code>.
+        <EmptyState title="No standalone containers">
+          Containers started with <code>docker run</code> or <code>docker compose</code> appear here, from this node and
+          from nodes that run <code>shoald --managers-reach all</code>.
         </EmptyState>
       )}
     </>
@@ -55,7 +55,7 @@ function LoadError({ reason }: { reason: string }) {
   return (
     <>
       <PageHeader title="Containers" />
-      <EmptyState title="The containers could not be read">{reason}</EmptyState>
+      <EmptyState title="Failed to load containers">{reason}</EmptyState>
     </>
   );
 }

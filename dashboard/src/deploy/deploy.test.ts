@@ -22,14 +22,14 @@ const plan: Plan = {
 
 test("a plan lists only changed objects, with services last", () => {
   expect(changedSteps(plan).map((step) => step.Name)).toEqual(["shop_default", "shop_web"]);
-  expect(summarizePlan(plan)).toBe("1 to create, 1 to change; 2 running tasks restart.");
-  expect(summarizePlan({ ...plan, Steps: [] })).toBe("Nothing changes: shop is as the file says.");
+  expect(summarizePlan(plan)).toBe("1 to create, 1 to update; 2 running tasks restart.");
+  expect(summarizePlan({ ...plan, Steps: [] })).toBe("No changes: shop already matches the compose file.");
 });
 
 test("an unchanged service that has exited is rerun", () => {
   const rerun = { Kind: "service", Name: "init", Action: "keep", Restarts: 1 };
   expect(changedSteps({ ...plan, Steps: [rerun] })).toEqual([{ ...rerun, Action: "again" }]);
-  expect(summarizePlan({ ...plan, Steps: [rerun] })).toBe("1 to run again; no running task restarts.");
+  expect(summarizePlan({ ...plan, Steps: [rerun] })).toBe("1 to rerun; no running task restarts.");
 });
 
 test("a service step prefers the human-readable fields", () => {

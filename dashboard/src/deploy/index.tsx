@@ -77,7 +77,7 @@ export default function Deploy({ query }: PageProps) {
       const { Name, Revision } = await pendingPlan!.apply();
       setPendingPlan(null);
       setDeployedStack(Name);
-      toast(`${Name} is deployed: revision ${Revision}.`);
+      toast(`Deployed ${Name} (revision ${Revision}).`);
     });
   const openFile = async (file: File | undefined): Promise<void> => {
     if (file) updateDraft({ text: await file.text() });
@@ -100,7 +100,7 @@ export default function Deploy({ query }: PageProps) {
               list="deploy-stacks"
               placeholder="shop"
               pattern="[A-Za-z0-9][A-Za-z0-9_\-]*"
-              title="Letters, digits, - and _ after a letter or digit"
+              title="Use letters, digits, - and _, and start with a letter or digit"
               value={name}
               onInput={(event) => updateDraft({ name: event.currentTarget.value })}
             />
@@ -120,7 +120,7 @@ export default function Deploy({ query }: PageProps) {
             />
           )}
           <label class="button deploy-file">
-            Open a file…
+            Open file…
             <input
               type="file"
               accept=".yaml,.yml"
@@ -154,7 +154,7 @@ export default function Deploy({ query }: PageProps) {
         )}
         <div class="actions">
           <button class={pendingPlan ? "" : "primary"} disabled={busy || !text.trim()}>
-            {busy ? "Asking…" : "Show the plan"}
+            {busy ? "Working…" : "Preview changes"}
           </button>
         </div>
       </form>
@@ -173,7 +173,7 @@ export default function Deploy({ query }: PageProps) {
       {deployedStack && (
         <section class="deploy-plan" aria-label="Progress">
           <RolloutProgress stack={deployedStack} />
-          <a href={pageUrl("stacks", deployedStack)}>Go to the stack</a>
+          <a href={pageUrl("stacks", deployedStack)}>View stack</a>
         </section>
       )}
     </>

@@ -4,10 +4,10 @@ import "./deploy.css";
 import { type Plan, type PlanStep, changedFields, changedSteps, summarizePlan, formatFieldValue } from "./steps";
 
 const ACTIONS: Record<string, [sign: string, label: string]> = {
-  create: ["+", "New"],
-  update: ["~", "Changed"],
-  remove: ["−", "Removed"],
-  again: [">", "Runs again"],
+  create: ["+", "Create"],
+  update: ["~", "Update"],
+  remove: ["−", "Remove"],
+  again: [">", "Rerun"],
 };
 
 /** Shows the changes that a deployment would make. */
@@ -31,7 +31,7 @@ export function StepView({ step }: { step: PlanStep }) {
   const [sign, label] = ACTIONS[step.Action]!;
   const changes = changedFields(step);
   const reason = step.Why?.length ? `: ${step.Why.join(", ")}` : "";
-  const canaryNote = step.First ? `, ${step.First} of them first` : "";
+  const canaryNote = step.First ? ` (${step.First} as canary)` : "";
   const restartNote = ((step.Restarts ?? 0) > 1 ? "restart" : "restarts") + canaryNote;
   return (
     <li class={step.Action}>
@@ -56,7 +56,7 @@ export function StepView({ step }: { step: PlanStep }) {
       {step.Restarts ? (
         <Note
           tone="busy"
-          text={`${formatCount(step.Restarts, "task")} ${step.Action === "again" ? "ended, and will run again" : restartNote}${reason}`}
+          text={`${formatCount(step.Restarts, "task")} ${step.Action === "again" ? "exited and will run again" : restartNote}${reason}`}
         />
       ) : null}
       {step.Trouble && <Note tone="bad" text={step.Trouble} />}

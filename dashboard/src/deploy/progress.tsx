@@ -11,8 +11,8 @@ export function RolloutProgress({ stack }: { stack: string }) {
     <>
       <p class="plan-summary" role="status">
         {pendingCount
-          ? `${stack} is deployed; ${rows.length - pendingCount} of ${rows.length} services are as wanted.`
-          : `${stack} is as wanted.`}
+          ? `Rolling out ${stack}: ${rows.length - pendingCount} of ${rows.length} services are ready.`
+          : `${stack} is up to date.`}
       </p>
       <ul class="deploy-progress">
         {rows.map(({ service, health }) => (

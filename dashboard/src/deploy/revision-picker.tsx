@@ -39,15 +39,15 @@ export function RevisionPicker({ name, revision: currentRevision, onEdit, onRoll
       >
         {revisions.map(({ Number: number, At, By, Note }, index) => (
           <option key={number} value={number}>
-            {[`Revision ${number}${index ? "" : " (present)"}`, By, formatAge(At), Note].filter(Boolean).join(" · ")}
+            {[`Revision ${number}${index ? "" : " (current)"}`, By, formatAge(At), Note].filter(Boolean).join(" · ")}
           </option>
         ))}
       </select>
       <button type="button" onClick={() => onEdit(toComposeYaml(revision.Project))}>
-        Edit its file
+        Load into editor
       </button>
       <button type="button" disabled={revision === revisions[0]} onClick={() => onRollback(revision.Number)}>
-        Plan going back
+        Preview rollback
       </button>
     </div>
   );

@@ -35,9 +35,9 @@ export interface ComposeError {
 
 const ACTION_LABELS: Record<string, string> = {
   create: "to create",
-  update: "to change",
+  update: "to update",
   remove: "to remove",
-  again: "to run again",
+  again: "to rerun",
 };
 
 /**
@@ -53,7 +53,7 @@ export function changedSteps(plan: Plan): PlanStep[] {
 
 export function summarizePlan(plan: Plan): string {
   const steps = changedSteps(plan);
-  if (!steps.length) return `Nothing changes: ${plan.Name} is as the file says.`;
+  if (!steps.length) return `No changes: ${plan.Name} already matches the compose file.`;
   const counts = Object.entries(ACTION_LABELS).map(([action, label]): [number, string] => [
     steps.filter((step) => step.Action === action).length,
     label,

@@ -12,6 +12,6 @@ test("identical findings from several nodes are merged in server order", () => {
 });
 
 test("a long node list is truncated", () => {
-  expect(formatNodeList([])).toBe("The cluster");
+  expect(formatNodeList([])).toBe("Cluster");
   expect(formatNodeList(["a", "b", "c"], 2)).toBe("a, b and 1 more");
 });

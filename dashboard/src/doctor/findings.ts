@@ -34,7 +34,7 @@ export function groupFindings(findings: readonly Finding[]): FindingGroup[] {
 
 /** Formats a node list as `node1, node2 and 7 more`. */
 export function formatNodeList(nodes: readonly string[], maxNames = 4): string {
-  if (!nodes.length) return "The cluster";
+  if (!nodes.length) return "Cluster";
   const omitted = nodes.length - maxNames;
   return nodes.slice(0, maxNames).join(", ") + (omitted > 0 ? ` and ${omitted} more` : "");
 }

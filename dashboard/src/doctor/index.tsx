@@ -39,8 +39,8 @@ export default function Doctor(_: PageProps) {
 
   const repair = async (): Promise<void> => {
     const text =
-      "The nodes' networks are put right where they differ from what they should be, and kernel settings that containers need are set. Nothing else changes.";
-    if (await askConfirmation({ title: "Repair what can be repaired?", text, action: "Repair" })) await runChecks(true);
+      "This restores the expected network configuration on each node and applies the kernel settings that containers need. Nothing else changes.";
+    if (await askConfirmation({ title: "Run automatic repairs?", text, action: "Repair" })) await runChecks(true);
   };
   const checkup = result && "checkup" in result ? result.checkup : null;
   const groups = groupFindings(checkup?.findings ?? []).filter(
@@ -50,7 +50,7 @@ export default function Doctor(_: PageProps) {
     <>
       <PageHeader title="Network doctor">
         <button disabled={busy} onClick={() => void runChecks(false)}>
-          Look again
+          Refresh
         </button>
         <button class="primary" disabled={busy || !checkup?.findings.length} onClick={() => void repair()}>
           Repair
@@ -59,12 +59,12 @@ export default function Doctor(_: PageProps) {
       <div class="doctor-toolbar">
         <p role="status">
           {busy ? (
-            <Status tone="busy">Looking at the nodes…</Status>
+            <Status tone="busy">Checking nodes…</Status>
           ) : (
             result &&
             "checkup" in result && (
               <span class="hint">
-                Looked at {formatCount(result.checkup.nodes.length, "node")} · <RelativeTime at={result.at} />
+                Checked {formatCount(result.checkup.nodes.length, "node")} · <RelativeTime at={result.at} />
               </span>
             )
           )}
@@ -75,11 +75,11 @@ export default function Doctor(_: PageProps) {
             checked={networkOnly}
             onChange={(event) => setNetworkOnly(event.currentTarget.checked)}
           />
-          Only networks
+          Network checks only
         </label>
       </div>
       {result && "error" in result ? (
-        <EmptyState title="The nodes could not be looked at">{result.error}</EmptyState>
+        <EmptyState title="Failed to check the nodes">{result.error}</EmptyState>
       ) : groups.length ? (
         <ul class={busy ? "doctor-list stale" : "doctor-list"}>
           {groups.map((group) => (
@@ -88,7 +88,7 @@ export default function Doctor(_: PageProps) {
         </ul>
       ) : (
         checkup && (
-          <EmptyState title={networkOnly ? "The networks are as they should be" : "All is well"}>
+          <EmptyState title={networkOnly ? "No network problems found" : "No problems found"}>
             {formatCount(checkup.nodes.length, "node")}: {formatNodeList(checkup.nodes)}
           </EmptyState>
         )

@@ -39,14 +39,14 @@ function CalendarDate({ at, text }: { at: string; text: string }) {
   );
 }
 
-/** Shows one web address, which several weighted services can share. */
+/** Shows one domain, which several weighted services can share. */
 export function RouteDetail({ routes, reload }: { routes: readonly Route[]; reload: () => Promise<void> }) {
   const first = routes[0]!;
   const { tone, label } = healthOf(first);
   const fixes: Record<string, string> = Object.assign({}, ...routes.map(({ Steps }) => Steps));
   const renew = async (): Promise<void> => {
     const name = certificateHost(first);
-    const successMessage = `The cluster asks for a new certificate for ${name}.`;
+    const successMessage = `Requested a new certificate for ${name}.`;
     await runWithToast(() => sendJson("POST", `${ROUTES_PATH}/renew?name=${encodeURIComponent(name)}`), successMessage);
     await reload();
   };
@@ -54,7 +54,7 @@ export function RouteDetail({ routes, reload }: { routes: readonly Route[]; relo
     <>
       <PageHeader
         title={displayAddress(first)}
-        breadcrumbs={[{ title: "Web addresses", href: pageUrl("web") }]}
+        breadcrumbs={[{ title: "Domains", href: pageUrl("web") }]}
         note={<Status tone={tone}>{label}</Status>}
       >
         {isBrowsable(first.URL) && (
@@ -63,7 +63,7 @@ export function RouteDetail({ routes, reload }: { routes: readonly Route[]; relo
           </a>
         )}
         {hasManagedCertificate(first) && !first.Pending && canCall(`POST ${ROUTES_PATH}/renew`) && (
-          <button onClick={() => void renew()}>{first.Until ? "Renew certificate" : "Try certificate again"}</button>
+          <button onClick={() => void renew()}>{first.Until ? "Renew certificate" : "Retry certificate"}</button>
         )}
       </PageHeader>
       {[...new Set(routes.flatMap(routeErrors))].map((text) => (
@@ -87,12 +87,14 @@ function RouteBackend({ route }: { route: Route }) {
       <PropertyList
         items={[
           ["Service", <a href={pageUrl("services", route.ServiceID)}>{route.Service}</a>],
-          ["Port of its tasks", route.Port],
+          ["Target port", route.Port],
           ["Certificate", describeIssuer(route)],
-          ["Ends", Certificate && <CalendarDate at={Certificate.Until} text={formatExpiry(route, now.value)} />],
+          ["Expires", Certificate && <CalendarDate at={Certificate.Until} text={formatExpiry(route, now.value)} />],
           [
-            "Next one",
-            Certificate?.Renewal && <CalendarDate at={Certificate.Renewal} text="The cluster asks for it by itself." />,
+            "Next renewal",
+            Certificate?.Renewal && (
+              <CalendarDate at={Certificate.Renewal} text="The certificate is renewed automatically." />
+            ),
           ],
           ["Settings", settingsText && <span class="mono">{settingsText}</span>],
         ]}
@@ -101,7 +103,7 @@ function RouteBackend({ route }: { route: Route }) {
       {Settings["Redirect"] ? null : tasks.length ? (
         <TaskTable tasks={tasks} />
       ) : (
-        <EmptyState title="It leads to no task" />
+        <EmptyState title="No running tasks" />
       )}
     </section>
   );

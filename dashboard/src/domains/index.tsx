@@ -56,12 +56,12 @@ function RouteTable({ routes }: { routes: readonly Route[] }) {
     );
   return (
     <Table
-      label="Web addresses"
+      label="Domains"
       rows={rows}
       rowKey={({ route }) => `${route.Address} ${route.ServiceID}`}
       columns={[
         {
-          title: "Address",
+          title: "Domain",
           width: "210px",
           sortKey: ({ route }) => route.Address,
           cell: ({ route }) => (
@@ -131,38 +131,34 @@ function RouteTable({ routes }: { routes: readonly Route[] }) {
   );
 }
 
-/** Lists web addresses with their target services, certificates and errors. */
+/** Lists domains with their target services, certificates and errors. */
 export default function Domains({ segments: [selected] }: PageProps) {
   const { routes, error, reload } = useRoutes();
   const [editingSettings, setEditingSettings] = useState(false);
-  if (connection.value.state === "waiting" || (!routes && !error)) return <PageHeader title="Web addresses" />;
+  if (connection.value.state === "waiting" || (!routes && !error)) return <PageHeader title="Domains" />;
   const selectedRoutes = routes?.filter(({ Address }) => Address === selected) ?? [];
   if (selectedRoutes.length) return <RouteDetail routes={selectedRoutes} reload={reload} />;
   return (
     <>
-      <PageHeader
-        title="Web addresses"
-        note={routes && <span class="hint">{formatCount(routes.length, "address", "addresses")}</span>}
-      >
-        <SearchField label="Search web addresses" />
+      <PageHeader title="Domains" note={routes && <span class="hint">{formatCount(routes.length, "domain")}</span>}>
+        <SearchField label="Search domains" />
         {canCall(`GET ${ROUTES_PATH}/settings`) && (
           <button onClick={() => setEditingSettings(true)}>Certificates and proxies</button>
         )}
       </PageHeader>
-      {selected !== undefined && routes && <EmptyState title="There is no such web address (any more)" />}
+      {selected !== undefined && routes && <EmptyState title="Domain not found" />}
       {nodeRoutingErrors(routes ?? []).map(({ nodes, reason, fix }) => (
         <Notice key={reason} tone="warn" fix={fix}>
-          {nodes.length > 1 ? "Nodes" : "Node"} {nodes.join(", ")} {nodes.length > 1 ? "do" : "does"} not lead to web
-          addresses: {reason}
+          {nodes.length > 1 ? "Nodes" : "Node"} {nodes.join(", ")} cannot route web traffic: {reason}
         </Notice>
       ))}
       {error ? (
-        <EmptyState title="The web addresses could not be read">{error}</EmptyState>
+        <EmptyState title="Failed to load domains">{error}</EmptyState>
       ) : routes?.length ? (
         <RouteTable routes={routes} />
       ) : (
-        <EmptyState title="No web addresses yet">
-          In a compose file, <code>x-shoal: {"{web: shop.example.com}"}</code> gives a service its address.
+        <EmptyState title="No domains yet">
+          Add <code>x-shoal: {"{web: shop.example.com}"}</code> to a service in the compose file.
         </EmptyState>
       )}
       {editingSettings && <WebSettingsDialog onClose={() => setEditingSettings(false)} />}

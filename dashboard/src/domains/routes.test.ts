@@ -27,10 +27,12 @@ test("node errors are reported once, not for each route", () => {
     Troubles: ["no task runs", `node b: ${reason}`, `node a: ${reason}`],
     Nodes: { b: reason, a: reason },
   };
-  const Steps = { [`node b: ${reason}`]: "end it" };
+  const Steps = { [`node b: ${reason}`]: "stop the container" };
   expect(routeErrors(route)).toEqual(["no task runs"]);
-  expect(nodeRoutingErrors([{ ...route, Steps }, route, shop])).toEqual([{ nodes: ["b", "a"], reason, fix: "end it" }]);
-  expect(routeErrors({ ...shop, Troubles: ["of an older manager"] })).toEqual(["of an older manager"]);
+  expect(nodeRoutingErrors([{ ...route, Steps }, route, shop])).toEqual([
+    { nodes: ["b", "a"], reason, fix: "stop the container" },
+  ]);
+  expect(routeErrors({ ...shop, Troubles: ["error from an older manager"] })).toEqual(["error from an older manager"]);
 });
 
 test("a route is down only if it cannot serve requests", () => {
@@ -51,8 +53,8 @@ test("a certificate shows its issuer and expiry", () => {
   expect(formatExpiry(shop, now + 30 * 86400)).toBe("2 d ago");
   const none = { ...shop, Certificate: null, Until: null };
   expect(describeIssuer(none)).toBe("none yet");
-  expect(describeIssuer({ ...none, Address: "web.shop.localhost" })).toBe("the node's own");
-  expect(describeIssuer({ ...none, Settings: { TLS: "passthrough" } })).toBe("that of its tasks");
+  expect(describeIssuer({ ...none, Address: "web.shop.localhost" })).toBe("issued by the node");
+  expect(describeIssuer({ ...none, Settings: { TLS: "passthrough" } })).toBe("TLS passthrough");
 });
 
 test("settings use their compose file keys", () => {

@@ -31,12 +31,12 @@ export const routeErrors = ({ Troubles, Nodes = {} }: Route): string[] =>
 /** Returns a route's status. `running` is the number of running tasks of its service. */
 export function routeHealth(route: Route, running: number): Health {
   const reason = routeErrors(route).join("; ");
-  if (!reason) return { tone: "good", label: "ok", reason };
+  if (!reason) return { tone: "good", label: "healthy", reason };
   if (!running && !route.Settings?.["Redirect"]) return { tone: "bad", label: "down", reason };
   if (route.Pending) return { tone: "busy", label: "starting", reason };
   return needsCertificate(route) && !route.Until
     ? { tone: "bad", label: "down", reason }
-    : { tone: "warn", label: "needs a look", reason };
+    : { tone: "warn", label: "needs attention", reason };
 }
 
 /** Returns whether a browser can open the URL, which excludes wildcard hosts. */
@@ -62,10 +62,10 @@ export const certificateHost = hostOf;
 
 /** Describes the issuer of the certificate that clients see. */
 export function describeIssuer(route: Route): string {
-  if (route.Settings?.["TLS"] === "off") return "none, by HTTP alone";
-  if (route.Settings?.["TLS"] === "passthrough") return "that of its tasks";
-  if (route.Certificate) return route.Certificate.Issuer || "an authority without a name";
-  return isLocalDomain(route) ? "the node's own" : "none yet";
+  if (route.Settings?.["TLS"] === "off") return "none (HTTP only)";
+  if (route.Settings?.["TLS"] === "passthrough") return "TLS passthrough";
+  if (route.Certificate) return route.Certificate.Issuer || "unknown issuer";
+  return isLocalDomain(route) ? "issued by the node" : "none yet";
 }
 
 /** Formats the certificate's expiry as `in 62 d`, or "" if there is none. `now` is in Unix seconds. */

@@ -28,5 +28,5 @@ test("the request contains only changed settings and those that depend on them",
     Roots: "",
     Labels: "",
   });
-  expect(() => buildUpdateRequest(settings, { ...form, dnsSettings: "=x" })).toThrow("=x is no variable");
+  expect(() => buildUpdateRequest(settings, { ...form, dnsSettings: "=x" })).toThrow('Invalid entry "=x"');
 });

@@ -28,7 +28,7 @@ function SettingsForm({ settings, onClose }: { settings: WebSettings; onClose: (
   const [form, setForm] = useState(initialFormValues(settings));
   const submit = async (): Promise<void> => {
     await sendJson("POST", `${ROUTES_PATH}/settings`, buildUpdateRequest(settings, form));
-    toast("The settings of web addresses are changed.");
+    toast("Settings saved.");
     onClose();
   };
   const textField = (field: Field<string>, label: string, placeholder = "") => (
@@ -65,16 +65,16 @@ function SettingsForm({ settings, onClose }: { settings: WebSettings; onClose: (
     </label>
   );
   return (
-    <Form action="Change" canSubmit={hasChanges(settings, form)} submit={submit} onCancel={onClose}>
-      {textField("directory", "Authority, by its ACME directory", "Let's Encrypt")}
+    <Form action="Save" canSubmit={hasChanges(settings, form)} submit={submit} onCancel={onClose}>
+      {textField("directory", "Certificate authority (ACME directory URL)", "Let's Encrypt")}
       {form.directory !== settings.Directory &&
-        multilineField("roots", "Its root certificates", "none, if browsers know it")}
-      {textField("email", "Mail address for the authority", "none")}
-      {textField("profile", "Kind of certificates", "the authority's usual one")}
-      {textField("binding", "Account, if the authority asks for one", "none")}
+        multilineField("roots", "CA root certificates", "not needed for a publicly trusted CA")}
+      {textField("email", "ACME contact email", "none")}
+      {textField("profile", "Certificate profile", "CA default")}
+      {textField("binding", "External account binding (EAB) key ID", "none")}
       {form.binding && form.binding !== settings.Binding && (
         <label>
-          That account's key
+          EAB HMAC key
           <input
             type="password"
             autocomplete="new-password"
@@ -83,12 +83,16 @@ function SettingsForm({ settings, onClose }: { settings: WebSettings; onClose: (
           />
         </label>
       )}
-      {textField("dns", "Provider for proof by DNS", "none: nodes answer for their names")}
+      {textField("dns", "DNS provider for DNS-01 challenges", "none (nodes answer the challenges)")}
       {form.dns &&
-        multilineField("dnsSettings", "What it needs", form.dns === settings.DNS ? "stays as it is" : "auth_token=…")}
-      {textField("trusted", "Networks of proxies in front", "none")}
-      {checkboxField("proxyProtocol", "They speak the PROXY protocol")}
-      {checkboxField("traefik", "Labels of Traefik give web addresses, too")}
+        multilineField(
+          "dnsSettings",
+          "DNS provider credentials",
+          form.dns === settings.DNS ? "unchanged" : "auth_token=…",
+        )}
+      {textField("trusted", "Trusted proxy networks", "none")}
+      {checkboxField("proxyProtocol", "Trusted proxies use the PROXY protocol")}
+      {checkboxField("traefik", "Create routes from Traefik labels")}
     </Form>
   );
 }

@@ -3,7 +3,7 @@ import { healthByService } from "../live";
 import { useEvents, useFetch } from "../ui/data-hooks";
 import { type Route, ROUTES_PATH } from "./routes";
 
-/** Returns the live list of web addresses visible to the user. */
+/** Returns the live list of domains visible to the user. */
 export function useRoutes(): { routes: Route[] | null; error: string; reload: () => Promise<void> } {
   const [routes, error, reload] = useFetch<Route[]>(ROUTES_PATH);
   useEvents(["service", "node", "certificate"], reload);

@@ -23,12 +23,12 @@ export default function Events({ query }: PageProps) {
     <>
       <PageHeader title="Events">
         {canCall("GET /shoal/v1/cluster/audit") && (
-          <div class="events-source" role="group" aria-label="What to show">
+          <div class="events-source" role="group" aria-label="Event source">
             <button aria-pressed={!audit} onClick={() => replaceUrl(pageUrl("events"))}>
-              What happens
+              Cluster events
             </button>
             <button aria-pressed={audit} onClick={() => replaceUrl(pageUrl("events", { by: "user" }))}>
-              Who changed what
+              Audit log
             </button>
           </div>
         )}
@@ -65,7 +65,7 @@ function EventList({ audit }: { audit: boolean }) {
         <input
           type="search"
           placeholder="Search"
-          aria-label="Search in events"
+          aria-label="Search events"
           value={text}
           onInput={(event) => setText(event.currentTarget.value)}
         />
@@ -84,8 +84,8 @@ function EventList({ audit }: { audit: boolean }) {
           <Table label="Events" rows={rows} rowKey={(row) => rowKey(row)} columns={columns(audit, setOpened)} />
         </div>
       ) : (
-        <EmptyState title={events.length ? "Nothing matches" : "Nothing has happened in the last 24 hours"}>
-          {!events.length && "What happens from now on appears here."}
+        <EmptyState title={events.length ? "No matches" : "No events in the last 24 hours"}>
+          {!events.length && "New events appear here as they occur."}
         </EmptyState>
       )}
       {newCount > 0 && (
@@ -111,7 +111,7 @@ function columns(audit: boolean, open: (row: EventRow) => void): Column<EventRow
   const describe = (row: EventRow): string =>
     audit ? `${row.action} ${row.kind} ${row.name}` : `${row.kind} ${row.action}`;
   const actorColumn: Column<EventRow> = {
-    title: "Who",
+    title: "User",
     cell: (row) => <span title={row.actor}>{row.actor}</span>,
     width: "20%",
   };
@@ -124,17 +124,17 @@ function columns(audit: boolean, open: (row: EventRow) => void): Column<EventRow
     },
     ...(audit ? [actorColumn] : []),
     {
-      title: "What",
+      title: "Event",
       width: audit ? "30%" : "140px",
       cell: (row) => (
-        <button class="events-open" title="Show all of it" onClick={() => open(row)}>
+        <button class="events-open" title="Show details" onClick={() => open(row)}>
           {describe(row)}
         </button>
       ),
     },
     ...(audit ? [] : [nameColumn]),
     {
-      title: "More",
+      title: "Details",
       minViewport: "half",
       cell: (row) => (
         <span class="clamped" title={row.summary}>

@@ -120,13 +120,13 @@ export function rowFromAuditRecord(record: AuditRecord): EventRow {
     action: first?.action ?? record.Action,
     name: first?.name ?? "",
     id: first?.id ?? "",
-    actor: `${record.User || "somebody"}@${record.Address || record.Node}`,
+    actor: `${record.User || "unknown"}@${record.Address || record.Node}`,
     summary: [first?.fields, ...otherChanges].filter(Boolean).join(", "),
     details: [
-      ["Who", record.User],
+      ["User", record.User],
       ["Role", record.Role],
-      ["From", record.Address],
-      ["By node", record.Node],
+      ["Source address", record.Address],
+      ["Node", record.Node],
       ["Request", record.Action],
       ["Revision", String(record.Revision)],
       ...record.Objects.map(({ Kind, Name, ID, Action, Fields }): [string, string] => [

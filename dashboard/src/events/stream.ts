@@ -56,7 +56,7 @@ export class EventStream {
     while (!this.abort.signal.aborted) {
       try {
         await this.read();
-        this.error.value = "The server ended the connection.";
+        this.error.value = "The server closed the connection.";
       } catch (error) {
         this.error.value = error instanceof Error ? error.message : String(error);
         if (error instanceof ApiError && error.status >= 400 && error.status < 500) break;

@@ -17,9 +17,9 @@ export function RegistryCredentials() {
   if (!credentials?.length) return null;
   return (
     <>
-      <h2 class="images-heading">Accounts for registries</h2>
+      <h2 class="images-heading">Registry credentials</h2>
       <Table
-        label="Accounts for registries"
+        label="Registry credentials"
         rows={credentials}
         rowKey={({ ID }) => ID}
         columns={[
@@ -27,14 +27,18 @@ export function RegistryCredentials() {
           {
             title: "State",
             cell: ({ Trouble }) => (
-              <StatusWithReason tone={Trouble ? "bad" : "good"} label={Trouble ? "failing" : "ok"} reason={Trouble} />
+              <StatusWithReason
+                tone={Trouble ? "bad" : "good"}
+                label={Trouble ? "failing" : "healthy"}
+                reason={Trouble}
+              />
             ),
           },
           {
             title: "User",
             width: "20%",
             minViewport: "half",
-            cell: ({ Spec }) => (Spec.Helper ? `by ${Spec.Helper}` : Spec.Username),
+            cell: ({ Spec }) => (Spec.Helper ? `helper: ${Spec.Helper}` : Spec.Username),
           },
           { title: "Shared", width: "80px", minViewport: "wide", cell: ({ Spec }) => (Spec.Shared ? "yes" : "no") },
         ]}

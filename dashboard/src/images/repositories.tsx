@@ -25,16 +25,14 @@ export function Repositories() {
     let untagged = false;
     const text = (
       <>
-        <p>
-          Layers that no image of the registry has any more are removed from all nodes, but for those of the last hour.
-        </p>
+        <p>Layers that no image references are removed from all nodes. Layers pushed in the last hour are kept.</p>
         <label class="inline images-option">
           <input type="checkbox" onChange={(event) => (untagged = event.currentTarget.checked)} />
-          Also images without a tag that no service uses
+          Also remove untagged images that no service uses
         </label>
       </>
     );
-    if (!(await askConfirmation({ title: "Free space?", text, action: "Remove" }))) return;
+    if (!(await askConfirmation({ title: "Prune the registry?", text, action: "Remove" }))) return;
     await runWithToast(
       () =>
         sendJson<GarbageCollectionResult>("POST", "/shoal/v1/registry/collect", { grace: GC_GRACE_SECONDS, untagged }),
@@ -46,17 +44,17 @@ export function Repositories() {
   return (
     <>
       <PageHeader title="Images">
-        <button onClick={() => void reload()}>Look again</button>
+        <button onClick={() => void reload()}>Refresh</button>
         <button disabled={!usage?.repositories.length} onClick={() => void collectGarbage()}>
-          Free space
+          Prune
         </button>
       </PageHeader>
       {error ? (
-        <EmptyState title="The registry could not be read">{error}</EmptyState>
+        <EmptyState title="Failed to load the registry">{error}</EmptyState>
       ) : !usage ? null : !usage.repositories.length ? (
         <EmptyState title="The cluster's registry is empty">
-          <code>shoal up</code> puts the images there that it builds; <code>docker push localhost:5000/NAME</code> does
-          so too.
+          <code>shoal up</code> pushes the images that it builds here. You can also run{" "}
+          <code>docker push localhost:5000/NAME</code>.
         </EmptyState>
       ) : (
         <>
@@ -70,7 +68,7 @@ export function Repositories() {
             />
             <p class="hint">{summarizeUsage(usage)}</p>
           </div>
-          {usage.thin > 0 && <Status tone="warn">{formatCount(usage.thin, "layer")} on fewer nodes than wanted</Status>}
+          {usage.thin > 0 && <Status tone="warn">{formatCount(usage.thin, "layer")} under-replicated</Status>}
           <Table
             label="Repositories"
             rows={rows}
@@ -97,7 +95,7 @@ export function Repositories() {
               },
             ]}
           />
-          <h2 class="images-heading">Nodes that keep them</h2>
+          <h2 class="images-heading">Storage nodes</h2>
           <Table
             label="Nodes"
             rows={usage.nodes}
@@ -117,7 +115,7 @@ export function Repositories() {
                 minViewport: "half",
               },
               {
-                title: "To come",
+                title: "Pending",
                 sortKey: (node) => node.waiting,
                 cell: (node) => node.waiting,
                 width: "90px",
@@ -140,6 +138,6 @@ export function Repositories() {
 }
 
 function summarizeUsage({ size: bytes, config, idle }: RegistryUsage): string {
-  const copies = config.Copies === 1 ? "one copy" : `${config.Copies} copies`;
-  return `${formatBytes(bytes)}, ${copies} of each layer${idle ? `; ${formatBytes(idle)} that no image names` : ""}`;
+  const copies = config.Copies === 1 ? "1 replica" : `${config.Copies} replicas`;
+  return `${formatBytes(bytes)}, ${copies} of each layer${idle ? `; ${formatBytes(idle)} unreferenced` : ""}`;
 }

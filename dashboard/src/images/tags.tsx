@@ -20,24 +20,24 @@ export function Tags({ repository }: { repository: string }) {
   const remove = async (tag: Tag): Promise<void> => {
     const dependents = servicesUsingTag(services.value.values(), repository, tag);
     const text = dependents.length
-      ? `${dependents.map(({ name }) => name).join(", ")} would not start on nodes that do not have the image yet.`
-      : "No service of the cluster runs it.";
+      ? `${dependents.map(({ name }) => name).join(", ")} will fail to start on nodes that have not pulled this image.`
+      : "No service uses this tag.";
     if (!(await askConfirmation({ title: `Remove ${repository}:${tag.tag}?`, text, action: "Remove", danger: true })))
       return;
     const params = new URLSearchParams({ repository, reference: tag.tag });
     await runWithToast(
       () => sendJson("DELETE", `/shoal/v1/registry/manifests?${params}`),
-      `${repository}:${tag.tag} is removed.`,
+      `Removed ${repository}:${tag.tag}.`,
     );
     await reload();
   };
   return (
     <>
       <PageHeader title={repository} breadcrumbs={[{ title: "Images", href: pageUrl("images") }]}>
-        <button onClick={() => void reload()}>Look again</button>
+        <button onClick={() => void reload()}>Refresh</button>
       </PageHeader>
       {error ? (
-        <EmptyState title="The tags could not be read">{error}</EmptyState>
+        <EmptyState title="Failed to load tags">{error}</EmptyState>
       ) : (
         tags && (
           <Table

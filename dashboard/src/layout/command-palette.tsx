@@ -23,8 +23,7 @@ function* allTargets(): Generator<Target> {
   for (const { name } of stacks.value.values()) yield { name, kind: "stack", href: pageUrl("stacks", name) };
   for (const { id, name, urls = [] } of services.value.values()) {
     yield { name, kind: "service", href: pageUrl("services", id) };
-    for (const address of urls.map(stripScheme))
-      yield { name: address, kind: "web address", href: pageUrl("web", address) };
+    for (const address of urls.map(stripScheme)) yield { name: address, kind: "domain", href: pageUrl("web", address) };
   }
   for (const { id, name } of nodes.value.values()) yield { name, kind: "node", href: pageUrl("nodes", id) };
   for (const list of currentTasksByService.value.values())
@@ -67,11 +66,11 @@ function PaletteDialog() {
         <input
           type="text"
           role="combobox"
-          aria-label="A page, stack, service, node or task"
+          aria-label="Search pages, stacks, services, nodes and tasks"
           aria-expanded="true"
           aria-controls="palette-list"
           aria-activedescendant={list.length ? `palette-${selected}` : undefined}
-          placeholder="A page, stack, service, node or task"
+          placeholder="Search pages, stacks, services, nodes and tasks"
           autoFocus
           value={search}
           onInput={(event) => {
@@ -80,7 +79,7 @@ function PaletteDialog() {
           }}
           onKeyDown={onKeyDown}
         />
-        <div id="palette-list" role="listbox" aria-label="Found">
+        <div id="palette-list" role="listbox" aria-label="Results">
           {list.map(({ name, kind, href }, index) => (
             <a
               key={href}

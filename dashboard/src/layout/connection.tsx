@@ -10,9 +10,9 @@ export function ConnectionBanner() {
         <div class="connection-banner">
           <Status tone="bad" />
           <p>
-            <strong>Connection lost.</strong> What you see may be old. {status.reason}
+            <strong>Connection lost.</strong> The data shown may be out of date. {status.reason}
           </p>
-          <button onClick={reconnect}>Try now</button>
+          <button onClick={reconnect}>Reconnect</button>
         </div>
       )}
     </div>

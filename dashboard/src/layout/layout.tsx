@@ -86,7 +86,7 @@ export function Layout() {
           main.current?.focus();
         }}
       >
-        Skip the navigation
+        Skip to content
       </a>
       <div class="top-bar">
         <a class="brand" href={pageUrl("")}>

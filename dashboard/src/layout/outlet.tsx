@@ -28,8 +28,8 @@ export function Outlet() {
   if (!page)
     return (
       <>
-        <PageHeader title="No such page" />
-        <EmptyState title="There is no such page">
+        <PageHeader title="Not found" />
+        <EmptyState title="Page not found">
           <a href={pageUrl("")}>Go to the overview</a>
         </EmptyState>
       </>
@@ -39,8 +39,8 @@ export function Outlet() {
       <>
         <PageHeader title={page.title} />
         <EmptyState title="This page could not be loaded">
-          <p>The server may have been updated or may be away.</p>
-          <button onClick={() => location.reload()}>Load again</button>
+          <p>The server may have been upgraded or may be unreachable.</p>
+          <button onClick={() => location.reload()}>Reload</button>
         </EmptyState>
       </>
     );

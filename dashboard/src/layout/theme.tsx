@@ -21,7 +21,7 @@ function selectTheme(selected: Theme): void {
 }
 
 export function ThemeSwitch() {
-  const label = `Colours: ${theme.value}. Change to ${NEXT_THEME[theme.value]}`;
+  const label = `Theme: ${theme.value}. Switch to ${NEXT_THEME[theme.value]}`;
   return (
     <button class="quiet" title={label} aria-label={label} onClick={() => selectTheme(NEXT_THEME[theme.value])}>
       <Icon name={THEME_ICONS[theme.value]} />

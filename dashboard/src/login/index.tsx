@@ -22,12 +22,12 @@ export function Login() {
         <img src="./icon.svg" width="48" height="48" alt="" />
         <h1>Shoal</h1>
         <label>
-          Your token
+          Access token
           <input name="token" type="password" required autoFocus autocomplete="current-password" />
         </label>
         <p class="hint">
-          An administrator makes it with <code>shoal user create</code>. The address of <code>shoal dashboard</code> is
-          good for one browser: start the command again for another.
+          An administrator can create a token with <code>shoal user create</code>. The URL that{" "}
+          <code>shoal dashboard</code> prints works in one browser only. Run the command again to use another.
         </p>
         {error && <p role="alert">{error}</p>}
         <button class="primary" disabled={busy}>
@@ -38,7 +38,7 @@ export function Login() {
             type="button"
             onClick={() => void startOidcLogin(provider).catch((error: Error) => setError(error.message))}
           >
-            Sign in by {provider.name}
+            Sign in with {provider.name}
           </button>
         )}
       </form>

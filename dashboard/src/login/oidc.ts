@@ -57,9 +57,13 @@ export async function finishOidcLogin(): Promise<string> {
   const pending = JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "null") as PendingLogin | null;
   sessionStorage.removeItem(STORAGE_KEY);
   replaceUrl(location.pathname + (pending?.place ?? ""));
-  if (params.get("state") !== pending?.state) throw new Error("This sign-in did not begin in this tab. Begin again.");
+  if (params.get("state") !== pending?.state)
+    throw new Error("This sign-in was not started in this tab. Sign in again.");
   const code = params.get("code");
-  if (!code) throw new Error(`The provider refuses: ${params.get("error_description") ?? params.get("error") ?? "?"}`);
+  if (!code)
+    throw new Error(
+      `The identity provider rejected the sign-in: ${params.get("error_description") ?? params.get("error") ?? "?"}`,
+    );
   const { nonce, verifier } = pending;
   return (await sendJson<{ token: string }>("POST", SIGN_IN_PATH, { code, nonce, verifier, redirect: redirectUri() }))
     .token;

@@ -38,7 +38,7 @@ export class LogFollower {
 
   private async run(): Promise<void> {
     while (!this.abort.signal.aborted) {
-      let failure = "The server ended the connection.";
+      let failure = "The server closed the connection.";
       try {
         await this.read();
         if (this.isComplete()) failure = "";

@@ -39,8 +39,8 @@ export default function Logs({ query }: PageProps) {
       {target.current ? (
         <LogPanel key={key} {...target.current.value} />
       ) : key && connection.value.state === "waiting" ? null : (
-        <EmptyState title={key ? "There is no such service" : "Choose a stack or a service"}>
-          Its tasks' lines appear here as they write them.
+        <EmptyState title={key ? "Service not found" : "Select a stack or service"}>
+          Logs from its tasks stream here in real time.
         </EmptyState>
       )}
     </div>

@@ -80,7 +80,7 @@ export function LogPanel({ name, path, services, isComplete }: LogTarget) {
           <input
             type="search"
             placeholder="Search"
-            aria-label="Search in the log"
+            aria-label="Search logs"
             value={text}
             onInput={(event) => setText(event.currentTarget.value)}
             onKeyDown={(event) => {
@@ -97,7 +97,7 @@ export function LogPanel({ name, path, services, isComplete }: LogTarget) {
               <button
                 type="button"
                 class="quiet"
-                aria-label="Match above"
+                aria-label="Previous match"
                 disabled={!matching.length}
                 onClick={() => stepToMatch(-1)}
               >
@@ -106,7 +106,7 @@ export function LogPanel({ name, path, services, isComplete }: LogTarget) {
               <button
                 type="button"
                 class="quiet"
-                aria-label="Match below"
+                aria-label="Next match"
                 disabled={!matching.length}
                 onClick={() => stepToMatch(1)}
               >
@@ -115,8 +115,8 @@ export function LogPanel({ name, path, services, isComplete }: LogTarget) {
             </div>
           )}
         </form>
-        <Checkbox label="Only matches" value={matchesOnly} onChange={setMatchesOnly} />
-        <Checkbox label="Times" value={showTimestamps} onChange={setShowTimestamps} />
+        <Checkbox label="Matches only" value={matchesOnly} onChange={setMatchesOnly} />
+        <Checkbox label="Timestamps" value={showTimestamps} onChange={setShowTimestamps} />
         <Checkbox label="Wrap" value={wrap} onChange={setWrap} />
         <div class="actions">
           <select
@@ -125,12 +125,12 @@ export function LogPanel({ name, path, services, isComplete }: LogTarget) {
             onChange={(event) => setLevel(Number(event.currentTarget.value) as LogLevel)}
           >
             <option value={NONE}>All levels</option>
-            <option value={INFO}>Without debug</option>
+            <option value={INFO}>Info and above</option>
             <option value={WARN}>Warnings and errors</option>
             <option value={ERROR}>Errors</option>
           </select>
           <button aria-pressed={paused !== null} onClick={() => setPaused(paused ? null : follower.lines.peek())}>
-            {paused ? "Go on" : "Pause"}
+            {paused ? "Resume" : "Pause"}
           </button>
           <button onClick={() => downloadLog(matchesOnly && pattern ? matching : lines, name, sourceOf)}>
             Download

@@ -16,17 +16,17 @@ export function LogStatus({ follower, paused, lines }: Props) {
   return (
     <p class="logs-state" role="status">
       {typeof state === "object" ? (
-        <Status tone="bad">Connection lost, tried again every few seconds. {state.lost}</Status>
+        <Status tone="bad">Connection lost. Retrying every few seconds. {state.lost}</Status>
       ) : paused ? (
-        <Status tone="warn">Paused at {lineCount}. New ones are kept for later.</Status>
+        <Status tone="warn">Paused at {lineCount}. New lines are buffered.</Status>
       ) : state === "ended" ? (
-        <Status tone="off">It has ended. This is its log: {lineCount}.</Status>
+        <Status tone="off">Log complete: {lineCount}.</Status>
       ) : state === "waiting" ? (
-        <Status tone="busy">Reading…</Status>
+        <Status tone="busy">Loading…</Status>
       ) : lines ? (
         <Status tone="good">Live</Status>
       ) : (
-        <Status tone="good">Live. Nothing has been written yet.</Status>
+        <Status tone="good">Live. No output yet.</Status>
       )}
     </p>
   );

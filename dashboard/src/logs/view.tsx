@@ -200,7 +200,7 @@ export function LogView({
             container.current!.focus();
           }}
         >
-          <Icon name="down" size={16} /> To the end
+          <Icon name="down" size={16} /> Jump to latest
         </button>
       )}
     </div>

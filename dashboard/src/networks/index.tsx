@@ -41,9 +41,9 @@ export default function Networks() {
       resources={networks ?? null}
       error={error}
       reload={reload}
-      removalWarning="Nothing else is lost."
+      removalWarning="The network will be deleted. No data is affected."
       columns={[
-        { title: "Kind", width: "20%", minViewport: "half", sortKey: ({ kind }) => kind, cell: ({ kind }) => kind },
+        { title: "Driver", width: "20%", minViewport: "half", sortKey: ({ kind }) => kind, cell: ({ kind }) => kind },
         {
           title: "Subnets",
           width: "18%",
@@ -57,9 +57,9 @@ export default function Networks() {
 }
 
 const FLAGS = {
-  Attachable: "Containers outside of services may join it",
-  Internal: "No way out of it",
-  encrypted: "Encrypted between nodes",
+  Attachable: "Attachable (standalone containers can connect)",
+  Internal: "Internal (no external access)",
+  encrypted: "Encrypt traffic between nodes",
 };
 
 function CreateNetworkDialog({ onClose }: { onClose: () => void }) {
@@ -79,7 +79,7 @@ function CreateNetworkDialog({ onClose }: { onClose: () => void }) {
       ...(overlay && flags["encrypted"] && { Options: { encrypted: "" } }),
       ...(user?.role === "deploy" && { Labels: { [STACK_LABEL]: user.stacks[0] } }),
     });
-    toast(`${name} is there.`);
+    toast(`Created ${name}.`);
     onClose();
   };
   return (
@@ -90,17 +90,18 @@ function CreateNetworkDialog({ onClose }: { onClose: () => void }) {
           <input required autoFocus value={name} onInput={(event) => setName(event.currentTarget.value.trim())} />
         </label>
         <label>
-          Where
+          {" "}
+          Scope
           <select value={driver} onChange={(event) => setDriver(event.currentTarget.value)}>
-            <option value="overlay">On all nodes</option>
-            <option value="bridge">On this node</option>
+            <option value="overlay">Cluster (overlay)</option>
+            <option value="bridge">This node (bridge)</option>
           </select>
         </label>
         <label>
           Subnet
           <input
             class="mono"
-            placeholder="a free one"
+            placeholder="automatic"
             value={subnet}
             onInput={(event) => setSubnet(event.currentTarget.value.trim())}
           />

@@ -17,25 +17,25 @@ import { NodeCharts } from "../usage/charts";
 import { updateNode } from "./requests";
 
 async function drain(node: Node, running: number): Promise<void> {
-  const text = `Its ${formatCount(running, "task")} end and start on other nodes, and it gets no new ones until you activate it.`;
+  const text = `${formatCount(running, "task")} will be stopped and rescheduled on other nodes. The node receives no new tasks until you activate it.`;
   if (await askConfirmation({ title: `Drain ${node.name}?`, text, action: "Drain" }))
-    await runWithToast(() => updateNode(node.id, { Availability: "drain" }), `${node.name} is being drained.`);
+    await runWithToast(() => updateNode(node.id, { Availability: "drain" }), `Draining ${node.name}.`);
 }
 
 async function changeRole(node: Node, role: "manager" | "worker"): Promise<void> {
   const text =
     role === "manager"
-      ? "It takes part in every decision of the cluster, and keeps its whole state. An odd number of managers is best."
-      : "It leaves the managers. Its tasks run on.";
+      ? "The node joins the Raft quorum and stores the full cluster state. An odd number of managers is recommended."
+      : "The node leaves the Raft quorum and becomes a worker. Its tasks keep running.";
   const action = role === "manager" ? "Promote" : "Demote";
   if (await askConfirmation({ title: `${action} ${node.name}?`, text, action }))
-    await runWithToast(() => updateNode(node.id, { Role: role }), `${node.name} becomes a ${role}.`);
+    await runWithToast(() => updateNode(node.id, { Role: role }), `Changing the role of ${node.name} to ${role}.`);
 }
 
 async function remove(node: Node): Promise<void> {
-  const text = "The cluster forgets it. To come back it has to join again.";
+  const text = "The node will be removed from the cluster. To use it again, it must rejoin.";
   if (!(await askConfirmation({ title: `Remove ${node.name}?`, text, action: "Remove", danger: true }))) return;
-  if (await runWithToast(() => sendJson("DELETE", `/nodes/${node.id}`), `${node.name} is removed.`))
+  if (await runWithToast(() => sendJson("DELETE", `/nodes/${node.id}`), `Removed ${node.name}.`))
     navigate(pageUrl("nodes"));
 }
 
@@ -45,10 +45,10 @@ function Actions({ node, running }: { node: Node; running: number }) {
   return (
     <>
       {node.availability !== "active" && (
-        <button onClick={availabilityHandler("active", "takes tasks again.")}>Activate</button>
+        <button onClick={availabilityHandler("active", "is active and accepts tasks.")}>Activate</button>
       )}
       {node.availability !== "pause" && (
-        <button onClick={availabilityHandler("pause", "gets no new tasks.")}>Pause</button>
+        <button onClick={availabilityHandler("pause", "is paused and accepts no new tasks.")}>Pause</button>
       )}
       {node.availability !== "drain" && <button onClick={() => void drain(node, running)}>Drain</button>}
       {node.role === "worker" ? (
@@ -76,20 +76,20 @@ export function NodeDetail({ node }: { node: Node }) {
       {reason && <Notice tone={tone}>{reason}</Notice>}
       <PropertyList
         items={[
-          ["Role", node.leader ? "manager, leads" : node.role],
-          ["New tasks", { active: "yes", pause: "no (paused)", drain: "no (drained)" }[node.availability]],
+          ["Role", node.leader ? "manager (leader)" : node.role],
+          ["Availability", { active: "active", pause: "paused", drain: "drained" }[node.availability]],
           ["Address", <span class="mono">{node.address}</span>],
           ["CPUs", node.cpus],
           ["Memory", formatBytes(node.memory)],
           ["Version", node.version],
-          ["Id", <span class="mono">{node.id}</span>],
+          ["ID", <span class="mono">{node.id}</span>],
         ]}
       />
       <NodeCharts nodes={[node.id]} cpus={node.cpus} memory={node.memory} />
       <div class="section-header">
         <h2>{formatCount(tasks.length, "task")}</h2>
       </div>
-      {tasks.length ? <TaskTable tasks={tasks} /> : <EmptyState title="No task runs here" />}
+      {tasks.length ? <TaskTable tasks={tasks} /> : <EmptyState title="No tasks on this node" />}
     </>
   );
 }

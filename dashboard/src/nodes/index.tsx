@@ -91,7 +91,7 @@ export default function Nodes({ segments: [id] }: PageProps) {
         )}
       </PageHeader>
       {balancing && <RebalanceDialog onClose={() => setBalancing(false)} />}
-      {id !== undefined && <EmptyState title="There is no such node (any more)" />}
+      {id !== undefined && <EmptyState title="Node not found" />}
       <NodeTable />
     </>
   );

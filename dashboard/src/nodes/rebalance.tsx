@@ -22,18 +22,18 @@ export function RebalanceDialog({ onClose }: { onClose: () => void }) {
   const moves = plan?.Moves ?? [];
   const submit = async (): Promise<void> => {
     await sendJson("POST", BALANCE_PATH, { Now: moves.length > 0, Always: always });
-    toast(moves.length ? "Tasks move, a few at a time." : "Saved.");
+    toast(moves.length ? "Rebalancing started. Tasks move in small batches." : "Saved.");
     onClose();
   };
   return (
     <Dialog title="Rebalance" onClose={onClose}>
-      <Form action={moves.length ? "Move them" : "Save"} canSubmit={!!plan} submit={submit} onCancel={onClose}>
+      <Form action={moves.length ? "Move tasks" : "Save"} canSubmit={!!plan} submit={submit} onCancel={onClose}>
         {error && <p class="error-text">{error}</p>}
-        {plan?.UnderWay && <p>Tasks are moving, or are about to.</p>}
-        {plan && !plan.UnderWay && !moves.length && <p>All tasks are where they should be.</p>}
+        {plan?.UnderWay && <p>Rebalancing is in progress.</p>}
+        {plan && !plan.UnderWay && !moves.length && <p>The cluster is balanced.</p>}
         {moves.length > 0 && (
           <Table
-            label="Tasks that would move"
+            label="Tasks to move"
             rows={moves}
             rowKey={({ ID }) => ID}
             columns={[
@@ -45,7 +45,7 @@ export function RebalanceDialog({ onClose }: { onClose: () => void }) {
         )}
         <label class="inline">
           <input type="checkbox" checked={always} onChange={(event) => setSelected(event.currentTarget.checked)} />
-          By itself, whenever a node has joined or come back
+          Rebalance automatically when a node joins or recovers
         </label>
       </Form>
     </Dialog>

@@ -5,8 +5,8 @@ import { Form } from "../ui/form";
 import { RECEIVERS_PATH, TOPICS, type ReceiverRequest, isSmtpUrl, splitList } from "./receivers";
 
 const FORMATS = [
-  ["", "as the address looks"],
-  ["webhook", "JSON, for programs"],
+  ["", "Detect from URL"],
+  ["webhook", "JSON webhook"],
   ["slack", "Slack, Mattermost, Discord"],
   ["ntfy", "ntfy"],
 ] as const;
@@ -44,7 +44,8 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
           <input value={name} onInput={(event) => setName(event.currentTarget.value)} />
         </label>
         <label>
-          Address
+          {" "}
+          URL
           <input
             value={address}
             autocomplete="off"
@@ -65,7 +66,7 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
           </>
         ) : (
           <label>
-            What it takes
+            Format
             <select value={format} onChange={(event) => setFormat(event.currentTarget.value)}>
               {FORMATS.map(([value, title]) => (
                 <option key={value} value={value}>
@@ -76,7 +77,7 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
           </label>
         )}
         <label>
-          Password or token, if it needs one
+          Password or token (optional)
           <input
             type="password"
             autocomplete="new-password"
@@ -85,7 +86,7 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
           />
         </label>
         <fieldset class="notifications-topics">
-          <legend>Tell of (none: all)</legend>
+          <legend>Topics (all if none is selected)</legend>
           {TOPICS.map((topic) => (
             <label key={topic} class="inline">
               <input
@@ -100,7 +101,7 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
           ))}
         </fieldset>
         <label>
-          Only services of these stacks
+          Limit service alerts to these stacks
           <input value={stacks} placeholder="all" onInput={(event) => setStacks(event.currentTarget.value)} />
         </label>
       </Form>

@@ -21,10 +21,10 @@ export default function Notifications() {
   const test = (receiver: Receiver): Promise<boolean> =>
     runWithToast(
       () => sendJson<{ Node: string; Answer: string }>("POST", `${receiverPath(receiver)}/test`),
-      ({ Answer }) => `${receiver.Spec.Name} answered: ${Answer}`,
+      ({ Answer }) => `${receiver.Spec.Name} responded: ${Answer}`,
     );
   const remove = async (receiver: Receiver): Promise<void> => {
-    const text = "It gets no more messages. Its address is forgotten.";
+    const text = "The receiver will get no more notifications, and its URL will be deleted.";
     if (!(await askConfirmation({ title: `Remove ${receiver.Spec.Name}?`, text, action: "Remove", danger: true })))
       return;
     await runWithToast(() => sendJson("DELETE", receiverPath(receiver)), `Removed ${receiver.Spec.Name}.`);
@@ -37,18 +37,18 @@ export default function Notifications() {
   const alerts = new Set((receivers ?? []).flatMap(({ Faults }) => Faults.map(({ Text }) => Text)));
   return (
     <>
-      <PageHeader title="Messages">
-        <button onClick={() => void reload()}>Look again</button>
+      <PageHeader title="Notifications">
+        <button onClick={() => void reload()}>Refresh</button>
         <button class="primary" onClick={() => setAdding(true)}>
           Add
         </button>
       </PageHeader>
       {adding && <AddReceiverDialog onClose={close} />}
       {error ? (
-        <EmptyState title="The receivers could not be read">{error}</EmptyState>
+        <EmptyState title="Failed to load receivers">{error}</EmptyState>
       ) : !receivers ? null : !receivers.length ? (
-        <EmptyState title="Nobody is told when something fails">
-          Add a webhook, a chat or a mail address, and the cluster tells what fails and what heals.
+        <EmptyState title="No notification receivers">
+          Add a webhook, chat or email receiver to be notified of failures and recoveries.
         </EmptyState>
       ) : (
         <>
@@ -60,11 +60,11 @@ export default function Notifications() {
               { title: "Name", sortKey: ({ Spec }) => Spec.Name, cell: ({ Spec }) => Spec.Name },
               { title: "Server", sortKey: ({ Server }) => Server, cell: ({ Server }) => Server, minViewport: "wide" },
               {
-                title: "Tells of",
+                title: "Topics",
                 cell: ({ Spec }) => [...Spec.Topics, ...Spec.Stacks].join(", ") || "all",
                 minViewport: "wide",
               },
-              { title: "Messages", cell: (receiver) => <StatusWithReason {...deliveryHealth(receiver)} /> },
+              { title: "Delivery", cell: (receiver) => <StatusWithReason {...deliveryHealth(receiver)} /> },
               {
                 title: "Actions",
                 width: "170px",
@@ -81,7 +81,7 @@ export default function Notifications() {
               },
             ]}
           />
-          {alerts.size > 0 && <h2 class="notifications-alerts">Wrong at the moment</h2>}
+          {alerts.size > 0 && <h2 class="notifications-alerts">Active alerts</h2>}
           {[...alerts].map((text) => (
             <p key={text}>
               <Status tone="warn">{text}</Status>

@@ -36,5 +36,5 @@ export const isSmtpUrl = (address: string): boolean => /^smtps?:/i.test(address.
 export const splitList = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 
 export function deliveryHealth({ Trouble }: Receiver): Health {
-  return Trouble ? { tone: "bad", label: "failing", reason: Trouble } : { tone: "good", label: "ok", reason: "" };
+  return Trouble ? { tone: "bad", label: "failing", reason: Trouble } : { tone: "good", label: "healthy", reason: "" };
 }

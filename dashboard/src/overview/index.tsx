@@ -36,9 +36,11 @@ function ProblemList() {
   const loaded = useRoutes();
   useEffect(() => void (routes.value = loaded.routes ?? []), [loaded.routes]);
   const list = problems.value;
-  const title = list.length ? `${formatCount(list.length, "thing needs", "things need")} you` : "All is well";
+  const title = list.length
+    ? `${formatCount(list.length, "problem needs", "problems need")} attention`
+    : "Cluster is healthy";
   return (
-    <section class="overview-problems" aria-label="What is wrong">
+    <section class="overview-problems" aria-label="Problems">
       <h2>
         <Status tone={list[0]?.tone ?? "good"} />
         {title}
@@ -68,7 +70,7 @@ function ConvergingServices() {
   const busy = [...services.value.values()].filter((service) => healthByService.value.get(service.id)?.tone === "busy");
   return (
     <p class="overview-converging hint">
-      {busy.length ? `${formatCount(busy.length, "service is", "services are")} changing: ` : "Nothing is changing."}
+      {busy.length ? `${formatCount(busy.length, "rollout")} in progress: ` : "No rollouts in progress."}
       {busy.slice(0, 20).map((service, index) => (
         <span key={service.id}>
           {index > 0 && ", "}
@@ -105,7 +107,7 @@ export default function Overview(_: PageProps) {
         ))}
       </section>
       {!services.value.size && (
-        <EmptyState title="Nothing runs yet">
+        <EmptyState title="No services yet">
           <a class="button primary" href={pageUrl("deploy")}>
             Deploy a compose file
           </a>

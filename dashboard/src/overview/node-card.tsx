@@ -45,7 +45,7 @@ export const NodeCard = memo(
           {node ? (
             <a href={pageUrl("nodes", node.id)}>{node.name}</a>
           ) : (
-            <a href={pageUrl("tasks", { state: "waiting" })}>Waiting for a node</a>
+            <a href={pageUrl("tasks", { state: "waiting" })}>Unscheduled</a>
           )}
           <span class="hint">
             {label === "ready" || !label

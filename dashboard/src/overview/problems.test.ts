@@ -56,14 +56,14 @@ test("problems are sorted by severity and include their reason", () => {
   expect(problems).toEqual([
     "dead is down: exit 1",
     "Node two is down: no heartbeat",
-    "half runs 1 of 2 tasks: no suitable node",
+    "half has 1 of 2 tasks running: no suitable node",
     "stuck: update paused: task failed",
   ]);
 });
 
 test("loss of quorum is listed first", () => {
   const nodes = ["a", "b", "c"].map((name) => node(name, { role: "manager", state: name === "a" ? "ready" : "down" }));
-  expect(describeProblems(nodes, [])[0]).toContain("The managers have no majority");
+  expect(describeProblems(nodes, [])[0]).toContain("The managers have lost quorum");
 });
 
 test("a crash-looping service is listed, and old failures are ignored", () => {
@@ -110,10 +110,10 @@ test("unreachable routes are listed unless their service is down", () => {
     }) as unknown as Route;
   const services = [service("web", "well", 1, 1), service("dead", "failed", 0, 1, "exit 1")];
   const health = new Map(services.map((service) => [service.id, serviceHealth(service, [])]));
-  const routes = [route("web", "the authority refuses"), route("dead", "no task runs")];
+  const routes = [route("web", "the CA rejected the order"), route("dead", "no task runs")];
   expect(findProblems([], services, health, new Map(), NOW, routes).map(({ title }) => title)).toEqual([
     "dead is down",
     "web.example.com is down",
-    "one does not lead to web addresses",
+    "one cannot route web traffic",
   ]);
 });

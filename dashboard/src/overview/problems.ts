@@ -27,16 +27,16 @@ function quorumProblems(nodes: readonly Node[]): RankedProblem[] {
   const managers = nodes.filter((nodeProblem) => nodeProblem.role === "manager");
   const ready = managers.filter((nodeProblem) => nodeProblem.state === "ready").length;
   if (!managers.length || ready > managers.length / 2) return [];
-  const reason = `${ready} of ${formatCount(managers.length, "manager")} ready: without a majority nothing can change. Start one of the others.`;
+  const reason = `${ready} of ${formatCount(managers.length, "manager")} ready. The cluster cannot be changed without a quorum. Start another manager.`;
   return [
-    { key: "managers", tone: "bad", title: "The managers have no majority", reason, href: pageUrl("nodes"), rank: 0 },
+    { key: "managers", tone: "bad", title: "The managers have lost quorum", reason, href: pageUrl("nodes"), rank: 0 },
   ];
 }
 
 function nodeProblem(node: Node): RankedProblem | undefined {
   const { tone, label, reason } = nodeHealth(node);
   if (tone !== "bad" && tone !== "warn") return undefined;
-  const title = tone === "bad" ? `Node ${node.name} is ${label}` : `Node ${node.name} needs a look`;
+  const title = tone === "bad" ? `Node ${node.name} is ${label}` : `Node ${node.name} needs attention`;
   return { key: node.id, tone, title, reason, href: pageUrl("nodes", node.id), rank: tone === "bad" ? 2 : 5 };
 }
 
@@ -57,8 +57,8 @@ function serviceProblem(service: Service, health: ServiceHealth, failed: readonl
   if (service.next && label === "scheduled" && reason) return { ...base, title: `${service.name} failed`, rank: 4 };
   if (tone === "bad" && !running) return { ...base, title: `${service.name} is down`, rank: 1 };
   if (running < desired && (tone === "bad" || tone === "warn"))
-    return { ...base, title: `${service.name} runs ${running} of ${formatCount(desired, "task")}`, rank: 3 };
-  if (tone === "warn") return { ...base, title: `${service.name} needs a look`, rank: 5 };
+    return { ...base, title: `${service.name} has ${running} of ${formatCount(desired, "task")} running`, rank: 3 };
+  if (tone === "warn") return { ...base, title: `${service.name} needs attention`, rank: 5 };
   return undefined;
 }
 
@@ -76,8 +76,8 @@ function* routeProblems(
     yield { key, tone, title, reason, href: pageUrl("web", route.Address), rank: tone === "bad" ? 1 : 5 };
   }
   for (const { nodes, reason } of nodeRoutingErrors(routes)) {
-    const title = `${nodes.join(", ")} ${nodes.length > 1 ? "do" : "does"} not lead to web addresses`;
-    yield { key: `away ${reason}`, tone: "warn", title, reason, href: pageUrl("web"), rank: 5 };
+    const title = `${nodes.join(", ")} cannot route web traffic`;
+    yield { key: `routing ${reason}`, tone: "warn", title, reason, href: pageUrl("web"), rank: 5 };
   }
 }
 

@@ -53,7 +53,7 @@ export function StoredFileList({ kind }: { kind: "secrets" | "configs" }) {
         resources={files ?? null}
         error={error}
         reload={reload}
-        removalWarning={`Its content is lost. A stack that needs the ${singular} makes it again with its next deploy.`}
+        removalWarning={`The content will be deleted. A stack that defines this ${singular} recreates it on its next deployment.`}
         columns={[
           ...(kind === "configs" ? [contentColumn] : []),
           {
@@ -96,7 +96,7 @@ function CreateFileDialog({ kind, singular, onClose }: { kind: string; singular:
     const bytes = file ? new Uint8Array(await file.arrayBuffer()) : new TextEncoder().encode(text);
     const Labels = { ...labelsCodec.parse(labelText, undefined), ...(stack && { [STACK_LABEL]: stack }) };
     await sendJson("POST", `/${kind}/create`, { Name: name, Data: encodeBase64(bytes), Labels });
-    toast(`${name} is there.`);
+    toast(`Created ${name}.`);
     onClose();
   };
   return (
@@ -127,7 +127,7 @@ function CreateFileDialog({ kind, singular, onClose }: { kind: string; singular:
           />
         </label>
         <label>
-          Or a file
+          Or upload a file
           <input type="file" onChange={(event) => setFile(event.currentTarget.files?.[0] ?? null)} />
         </label>
         <label>
@@ -139,7 +139,9 @@ function CreateFileDialog({ kind, singular, onClose }: { kind: string; singular:
             onInput={(event) => setLabelText(event.currentTarget.value)}
           />
         </label>
-        {kind === "secrets" && <p class="hint">Nobody can read it again here: only its services get it.</p>}
+        {kind === "secrets" && (
+          <p class="hint">The value cannot be viewed after creation. Only services that use the secret can read it.</p>
+        )}
       </Form>
     </Dialog>
   );

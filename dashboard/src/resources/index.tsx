@@ -71,7 +71,7 @@ export function ResourceList<T extends Resource>({
       return;
     await runWithToast(
       () => sendJson("DELETE", `/${kind}/${encodeURIComponent(resource.id)}`),
-      `${resource.name} is removed.`,
+      `Removed ${resource.name}.`,
     );
     await reload();
   };
@@ -104,7 +104,7 @@ export function ResourceList<T extends Resource>({
         )}
       </PageHeader>
       {error ? (
-        <EmptyState title={`The ${kind} could not be read`}>{error}</EmptyState>
+        <EmptyState title={`Failed to load ${kind}`}>{error}</EmptyState>
       ) : resources && !resources.length ? (
         <EmptyState title={`No ${kind} yet`} />
       ) : (

@@ -12,7 +12,7 @@ import { type VersionGroup, compareVersions } from "./versions";
 const approve = (service: Service): Promise<boolean> =>
   runWithToast(
     () => sendJson("POST", `/shoal/v1/cluster/services/${service.id}/approve`),
-    `The other tasks of ${service.name} are updated, too.`,
+    `Approved. Updating the remaining tasks of ${service.name}.`,
   );
 
 /** Shows a canary update with the metrics that the user needs to decide whether to continue it. */
@@ -33,7 +33,7 @@ export function Canary({ service, tasks }: { service: Service; tasks: readonly T
         )}
       </div>
       <Table
-        label="Versions side by side"
+        label="Version comparison"
         rows={compareVersions(service, tasks)}
         rowKey={({ name }) => name}
         columns={[
@@ -41,8 +41,8 @@ export function Canary({ service, tasks }: { service: Service; tasks: readonly T
           { title: "Tasks", width: "14%", numeric: true, cell: ({ running }) => running.length },
           { title: "Failed", width: "14%", numeric: true, cell: ({ failed }) => failed },
           { title: "Restarted", width: "16%", numeric: true, minViewport: "half", cell: ({ restarted }) => restarted },
-          { title: "CPU each", width: "20%", numeric: true, cell: (group) => mean(group, CPU, formatCores) },
-          { title: "Memory each", width: "20%", numeric: true, cell: (group) => mean(group, MEMORY, formatBytes) },
+          { title: "CPU per task", width: "20%", numeric: true, cell: (group) => mean(group, CPU, formatCores) },
+          { title: "Memory per task", width: "20%", numeric: true, cell: (group) => mean(group, MEMORY, formatBytes) },
         ]}
       />
     </section>

@@ -11,7 +11,7 @@ export interface Codec<T> {
 export const textCodec: Codec<string> = { format: (value) => value, parse: (text) => text || undefined };
 
 function parseNumber(text: string): number {
-  if (!/^\d+(\.\d+)?$/.test(text)) throw new Error(`${text} is no number.`);
+  if (!/^\d+(\.\d+)?$/.test(text)) throw new Error(`Invalid number "${text}".`);
   return Number(text);
 }
 
@@ -33,7 +33,7 @@ export const bytesCodec: Codec<number> = {
   },
   parse: (text) => {
     const [, value = "", unit = ""] = /^([\d.]+)\s*([kmgt]?)(?:i?b)?$/i.exec(text) ?? [];
-    if (text && !value) throw new Error(`${text} is no size: write 512M or 2G.`);
+    if (text && !value) throw new Error(`Invalid size "${text}". Use a value such as 512M or 2G.`);
     return text ? Math.round(parseNumber(value) * 1024 ** SIZE_UNITS.indexOf(unit.toLowerCase())) : undefined;
   },
 };
@@ -54,7 +54,8 @@ export const durationCodec: Codec<number> = {
     }).join(""),
   parse: (text) => {
     const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(h|ms|m|s)/g)];
-    if (parts.map(([part]) => part).join("") !== text) throw new Error(`${text} is no time: write 30s or 1m30s.`);
+    if (parts.map(([part]) => part).join("") !== text)
+      throw new Error(`Invalid duration "${text}". Use a value such as 30s or 1m30s.`);
     const sum = parts.reduce((sum, [, value, unit]) => sum + Number(value) * new Map(DURATION_UNITS).get(unit!)!, 0);
     return text ? sum : undefined;
   },
@@ -80,7 +81,7 @@ function shellSplit(text: string): string[] {
       word = undefined;
     } else word = (word ?? "") + char;
   }
-  if (quote) throw new Error(`The command has a ${quote} that does not end.`);
+  if (quote) throw new Error(`Invalid command: the closing ${quote} is missing.`);
   return word === undefined ? words : [...words, word];
 }
 
@@ -107,7 +108,7 @@ export const listCodec = <T>(format: (entry: T) => string, parse: (line: string)
 });
 
 function checkAssignment(line: string): string {
-  if (!/^[^=\s][^=]*(=|$)/.test(line)) throw new Error(`${line} is no variable: write NAME=value.`);
+  if (!/^[^=\s][^=]*(=|$)/.test(line)) throw new Error(`Invalid entry "${line}". Use NAME=value.`);
   return line;
 }
 

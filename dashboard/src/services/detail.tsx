@@ -26,7 +26,7 @@ import { Timeline } from "./timeline";
 const DIALOGS = { scale: ScaleDialog, update: UpdateDialog, back: RollbackDialog };
 
 async function restart(service: Service): Promise<void> {
-  const text = "Its tasks are replaced one after another, as its update rules say.";
+  const text = "All tasks will be replaced in a rolling update, according to the service's update policy.";
   if (!(await askConfirmation({ title: `Restart ${service.name}?`, text, action: "Restart" }))) return;
   await runWithToast(async () => {
     const details = await inspectService(service.id);
@@ -35,13 +35,13 @@ async function restart(service: Service): Promise<void> {
       ...details.Spec,
       TaskTemplate: { ...template, ForceUpdate: (template.ForceUpdate ?? 0) + 1 },
     });
-  }, `${service.name} restarts.`);
+  }, `Restarting ${service.name}.`);
 }
 
 async function remove(service: Service): Promise<void> {
-  const text = "All its tasks end. Volumes stay.";
+  const text = "All tasks of the service will be stopped. Volumes are kept.";
   if (!(await askConfirmation({ title: `Remove ${service.name}?`, text, action: "Remove", danger: true }))) return;
-  if (await runWithToast(() => sendJson("DELETE", `/services/${service.id}`), `${service.name} is removed.`))
+  if (await runWithToast(() => sendJson("DELETE", `/services/${service.id}`), `Removed ${service.name}.`))
     navigate(pageUrl("services"));
 }
 
@@ -69,12 +69,12 @@ function Actions({ service, running }: { service: Service; running: number }) {
   );
 }
 
-/** Shows a service's web addresses and their request metrics. */
+/** Shows a service's domains and their request metrics. */
 function DomainsSection({ urls, service }: { urls: readonly string[]; service: string }) {
   return (
-    <section aria-label="Web addresses">
+    <section aria-label="Domains">
       <div class="section-header">
-        <h2>Web addresses</h2>
+        <h2>Domains</h2>
         <p class="services-domains">
           {urls.map(stripScheme).map((address) => (
             <a key={address} href={pageUrl("web", address)}>
@@ -109,9 +109,9 @@ export function ServiceDetail({ service }: { service: Service }) {
         items={[
           ["Image", <span class="mono">{stripDigest(service.image)}</span>],
           ["Stack", service.stack && <a href={pageUrl("stacks", service.stack)}>{service.stack}</a>],
-          ["Reached at", !!(service.urls?.length || service.ports.length) && <ServiceEndpoints service={service} />],
+          ["Endpoints", !!(service.urls?.length || service.ports.length) && <ServiceEndpoints service={service} />],
           ["Mode", service.mode],
-          ["Follows the load", service.follows],
+          ["Autoscaling", service.follows],
           ["Next run", !!service.next && !service.stopped && <AbsoluteTime time={service.next} />],
           ["Updated", <RelativeTime at={service.updated} />],
           ["Created", <RelativeTime at={service.created} />],
@@ -122,7 +122,7 @@ export function ServiceDetail({ service }: { service: Service }) {
       {service.trial && <Canary service={service} tasks={tasks} />}
       {service.mode.endsWith("job") && <JobRuns service={service} />}
       {!!service.urls?.length && <DomainsSection urls={service.urls} service={service.name} />}
-      {tasks.length ? <Timeline tasks={tasks} /> : <EmptyState title="It has no tasks" />}
+      {tasks.length ? <Timeline tasks={tasks} /> : <EmptyState title="No tasks" />}
       <ServiceSettings service={service} />
     </>
   );

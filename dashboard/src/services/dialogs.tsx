@@ -22,24 +22,25 @@ export function ScaleDialog({ service, running, onClose }: Props) {
   const [replicas, setReplicas] = useState(service.wanted ?? 1);
   const submit = async (): Promise<void> => {
     const details = await inspectService(service.id);
-    const replicaFields = settingFields(NO_NAMES).filter(({ title }) => title === "Tasks");
+    const replicaFields = settingFields(NO_NAMES).filter(({ title }) => title === "Replicas");
     await updateService(
       details,
       applyEdits(details.Spec, replicaFields, { [replicaFields[0]!.path]: String(replicas) }),
     );
-    toast(`${service.name} is to run ${formatCount(replicas, "task")}.`);
+    toast(`Scaling ${service.name} to ${formatCount(replicas, "replica")}.`);
     onClose();
   };
   return (
     <Dialog title={`Scale ${service.name}`} onClose={onClose}>
       <Form
-        action={`Run ${formatCount(replicas, "task")}`}
+        action={`Scale to ${formatCount(replicas, "replica")}`}
         canSubmit={replicas !== service.wanted}
         submit={submit}
         onCancel={onClose}
       >
         <label>
-          Tasks
+          {" "}
+          Replicas
           <input
             type="number"
             min="0"
@@ -94,7 +95,7 @@ function RollbackForm({
   const plan = useUpdatePlan(details, details.PreviousSpec ? details.Spec : null, "?rollback=previous");
   const submit = async (): Promise<void> => {
     await updateService(details, details.Spec, "&rollback=previous");
-    toast(`${service.name} goes back to what it was.`);
+    toast(`Rolling back ${service.name}.`);
     onClose();
   };
   return (
@@ -102,7 +103,7 @@ function RollbackForm({
       {details.PreviousSpec ? (
         <UpdatePreview plan={plan} />
       ) : (
-        <p>It has not been updated yet, so there is nothing to go back to.</p>
+        <p>This service has no previous version to roll back to.</p>
       )}
     </Form>
   );

@@ -1,7 +1,7 @@
 import type { Service } from "../state";
 import { isBrowsable } from "../domains/routes";
 
-/** Lists a service's endpoints: its web addresses as links, then its ports. */
+/** Lists a service's endpoints: its domains as links, then its ports. */
 export function ServiceEndpoints({ service }: { service: Service }) {
   const urls = (service.urls ?? []).filter(isBrowsable);
   return (

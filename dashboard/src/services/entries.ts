@@ -11,7 +11,7 @@ type EntryCodec<T> = [show: (nullable: T) => string, read: (line: string) => T];
 
 function idByName(names: ReadonlyMap<string, string>, targetName: string, kind: string): string {
   const match = [...names].find(([, name]) => name === targetName);
-  if (!match) throw new Error(`There is no ${kind} ${targetName}.`);
+  if (!match) throw new Error(`Unknown ${kind} "${targetName}".`);
   return match[0];
 }
 
@@ -30,7 +30,7 @@ export const mountEntry = {
   parse: (line: string): Mount => {
     const [, tmpfs, source, target, mode] = /^(tmpfs:)?(?:([^:]+):)?(\/[^:]*)(?::(ro|rw))?$/.exec(line) ?? [];
     if (!target || (tmpfs && source))
-      throw new Error(`${line} is no volume: write NAME:/FOLDER or /FOLDER/OF/NODE:/FOLDER.`);
+      throw new Error(`Invalid mount "${line}". Use VOLUME:/CONTAINER_PATH or /HOST_PATH:/CONTAINER_PATH.`);
     const Type = tmpfs ? "tmpfs" : source?.startsWith("/") ? "bind" : "volume";
     return { Type, Target: target, ...(source && { Source: source }), ...(mode === "ro" && { ReadOnly: true }) };
   },
@@ -49,7 +49,7 @@ export const portEntry = {
   parse: (line: string): Port => {
     const [, published, target, protocol = "tcp", host] =
       /^(?:(\d+):)?(\d+)(?:\/(tcp|udp|sctp))?( host)?$/.exec(line) ?? [];
-    if (!target) throw new Error(`${line} is no port: write PUBLISHED:CONTAINER, as 80:8080 or 53:53/udp.`);
+    if (!target) throw new Error(`Invalid port "${line}". Use PUBLISHED:TARGET, such as 80:8080 or 53:53/udp.`);
     const result = { Protocol: protocol, TargetPort: Number(target), PublishMode: host ? "host" : "ingress" };
     return published ? { ...result, PublishedPort: Number(published) } : result;
   },

@@ -31,7 +31,7 @@ const edit = (texts: Record<string, string>): ServiceSpec =>
   applyEdits(spec, allFields, Object.fromEntries(Object.entries(texts).map(([title, value]) => [path(title), value])));
 
 test("settings are formatted in command-line syntax", () => {
-  expect(["Image", "Tasks", "Volumes", "Secrets", "Ports", "Networks"].map(text)).toEqual([
+  expect(["Image", "Replicas", "Volumes", "Secrets", "Ports", "Networks"].map(text)).toEqual([
     "nginx:1",
     "2",
     "data:/data",
@@ -54,7 +54,7 @@ test("an edit preserves other settings and hidden fields of list entries", () =>
     Environment: `${text("Environment")}\nNEW=1`,
     Volumes: `${text("Volumes")}\n/srv/x:/x:ro\ntmpfs:/run`,
     Ports: "",
-    "Cores at most": "0.5",
+    "CPU limit": "0.5",
   });
   const { ContainerSpec: before, ...rest } = spec.TaskTemplate;
   expect(after.TaskTemplate.ContainerSpec).toEqual({
@@ -76,11 +76,11 @@ test.each([
   ["Ports", "many"],
   ["Volumes", "data"],
   ["Networks", "none"],
-  ["Memory at most", "much"],
-  ["Every", "soon"],
+  ["Memory limit", "much"],
+  ["Interval", "soon"],
   ["Command", "it's"],
 ])("%s: invalid input is rejected", (title, invalid) => {
-  expect(() => edit({ [title]: invalid })).toThrow(/write|no number|There is no|does not end/);
+  expect(() => edit({ [title]: invalid })).toThrow(/^(Invalid|Unknown) /);
 });
 
 test("codecs round-trip their values", () => {

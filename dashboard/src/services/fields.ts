@@ -56,16 +56,16 @@ export function settingFields(names: ObjectNames): SettingField[] {
     rows.map(([title, path, codec, options]) => ({ group, title, path, codec, ...options }));
   const multiline = { multiline: true };
   return [
-    ...inGroup("Program", [
+    ...inGroup("Container", [
       ["Image", `${CONTAINER_PATH}.Image`, imageCodec],
-      ["Tasks", "Mode.Replicated.Replicas", { ...numberCodec(), format: String }],
+      ["Replicas", "Mode.Replicated.Replicas", { ...numberCodec(), format: String }],
       ["Command", `${CONTAINER_PATH}.Args`, commandCodec, { ...multiline, example: "serve --port 8080" }],
-      ["Entrypoint", `${CONTAINER_PATH}.Command`, commandCodec, { ...multiline, example: "the image's" }],
+      ["Entrypoint", `${CONTAINER_PATH}.Command`, commandCodec, { ...multiline, example: "image default" }],
       ["Environment", `${CONTAINER_PATH}.Env`, assignmentsCodec, { ...multiline, example: "NAME=value" }],
-      ["User", `${CONTAINER_PATH}.User`, textCodec, { example: "the image's" }],
-      ["Working folder", `${CONTAINER_PATH}.Dir`, textCodec, { example: "the image's" }],
+      ["User", `${CONTAINER_PATH}.User`, textCodec, { example: "image default" }],
+      ["Working directory", `${CONTAINER_PATH}.Dir`, textCodec, { example: "image default" }],
     ]),
-    ...inGroup("Files", [
+    ...inGroup("Storage", [
       [
         "Volumes",
         `${CONTAINER_PATH}.Mounts`,
@@ -87,45 +87,45 @@ export function settingFields(names: ObjectNames): SettingField[] {
         listCodec(portEntry.format, portEntry.parse),
         { ...multiline, example: "80:8080/tcp" },
       ],
-      [
-        "Networks",
-        `${TASK_PATH}.Networks`,
-        listCodec(...networkEntry(names)),
-        { ...multiline, example: "a network's name" },
-      ],
+      ["Networks", `${TASK_PATH}.Networks`, listCodec(...networkEntry(names)), { ...multiline, example: "backend" }],
     ]),
-    ...inGroup("Limits", [
-      ["Cores at most", `${TASK_PATH}.Resources.Limits.NanoCPUs`, numberCodec(1e9), { example: "0.5" }],
-      ["Memory at most", `${TASK_PATH}.Resources.Limits.MemoryBytes`, bytesCodec, { example: "512M" }],
-      ["Cores reserved", `${TASK_PATH}.Resources.Reservations.NanoCPUs`, numberCodec(1e9), { example: "0.1" }],
-      ["Memory reserved", `${TASK_PATH}.Resources.Reservations.MemoryBytes`, bytesCodec, { example: "128M" }],
+    ...inGroup("Resources", [
+      ["CPU limit", `${TASK_PATH}.Resources.Limits.NanoCPUs`, numberCodec(1e9), { example: "0.5" }],
+      ["Memory limit", `${TASK_PATH}.Resources.Limits.MemoryBytes`, bytesCodec, { example: "512M" }],
+      ["CPU reservation", `${TASK_PATH}.Resources.Reservations.NanoCPUs`, numberCodec(1e9), { example: "0.1" }],
+      ["Memory reservation", `${TASK_PATH}.Resources.Reservations.MemoryBytes`, bytesCodec, { example: "128M" }],
     ]),
     ...inGroup("Health check", [
-      ["Health command", `${HEALTH_PATH}.Test`, healthCheckCodec, { example: "curl -f http://localhost/" }],
-      ["Every", `${HEALTH_PATH}.Interval`, durationCodec, { example: "30s" }],
-      ["Fails after", `${HEALTH_PATH}.Timeout`, durationCodec, { example: "30s" }],
-      ["Failures in a row", `${HEALTH_PATH}.Retries`, numberCodec(), { example: "3" }],
-      ["Time to start", `${HEALTH_PATH}.StartPeriod`, durationCodec, { example: "0s" }],
+      ["Test command", `${HEALTH_PATH}.Test`, healthCheckCodec, { example: "curl -f http://localhost/" }],
+      ["Interval", `${HEALTH_PATH}.Interval`, durationCodec, { example: "30s" }],
+      ["Timeout", `${HEALTH_PATH}.Timeout`, durationCodec, { example: "30s" }],
+      ["Retries", `${HEALTH_PATH}.Retries`, numberCodec(), { example: "3" }],
+      ["Start period", `${HEALTH_PATH}.StartPeriod`, durationCodec, { example: "0s" }],
     ]),
-    ...inGroup("Nodes", [
+    ...inGroup("Placement", [
       [
         "Constraints",
         `${TASK_PATH}.Placement.Constraints`,
         listCodec<string>(String, String),
         { ...multiline, example: "node.labels.disk == ssd" },
       ],
-      ["Tasks on one node at most", `${TASK_PATH}.Placement.MaxReplicas`, numberCodec(), { example: "any number" }],
+      ["Max replicas per node", `${TASK_PATH}.Placement.MaxReplicas`, numberCodec(), { example: "unlimited" }],
     ]),
     ...inGroup("Restarts and updates", [
-      ["Restart", `${TASK_PATH}.RestartPolicy.Condition`, textCodec, { choices: ["", "any", "on-failure", "none"] }],
-      ["Pause before a restart", `${TASK_PATH}.RestartPolicy.Delay`, durationCodec, { example: "5s" }],
-      ["Updated at a time", "UpdateConfig.Parallelism", numberCodec(), { example: "all" }],
-      ["Updated first", "Canary.Tasks", numberCodec(), { example: "none: all follow at once" }],
-      ["The others follow after", "Canary.Quiet", durationCodec, { example: "approval" }],
-      ["Pause between updates", "UpdateConfig.Delay", durationCodec, { example: "0s" }],
-      ["Order of an update", "UpdateConfig.Order", textCodec, { choices: ["", "stop-first", "start-first"] }],
       [
-        "If an update fails",
+        "Restart condition",
+        `${TASK_PATH}.RestartPolicy.Condition`,
+        textCodec,
+        { choices: ["", "any", "on-failure", "none"] },
+      ],
+      ["Restart delay", `${TASK_PATH}.RestartPolicy.Delay`, durationCodec, { example: "5s" }],
+      ["Update parallelism", "UpdateConfig.Parallelism", numberCodec(), { example: "all" }],
+      ["Canary tasks", "Canary.Tasks", numberCodec(), { example: "no canary" }],
+      ["Promote canary after", "Canary.Quiet", durationCodec, { example: "manual approval" }],
+      ["Update delay", "UpdateConfig.Delay", durationCodec, { example: "0s" }],
+      ["Update order", "UpdateConfig.Order", textCodec, { choices: ["", "stop-first", "start-first"] }],
+      [
+        "Update failure action",
         "UpdateConfig.FailureAction",
         textCodec,
         { choices: ["", "pause", "continue", "rollback"] },
@@ -133,7 +133,7 @@ export function settingFields(names: ObjectNames): SettingField[] {
     ]),
     ...inGroup("Labels", [
       ["Labels", "Labels", labelsCodec, { ...multiline, example: "name=value" }],
-      ["Labels of containers", `${CONTAINER_PATH}.Labels`, labelsCodec, { ...multiline, example: "name=value" }],
+      ["Container labels", `${CONTAINER_PATH}.Labels`, labelsCodec, { ...multiline, example: "name=value" }],
     ]),
   ];
 }

@@ -18,7 +18,7 @@ export default function Services({ segments: [id] }: PageProps) {
       <PageHeader title="Services" note={<span class="hint">{formatCount(services.value.size, "service")}</span>}>
         <SearchField label="Search services" />
       </PageHeader>
-      {id !== undefined && <EmptyState title="There is no such service (any more)" />}
+      {id !== undefined && <EmptyState title="Service not found" />}
       {services.value.size ? (
         <ServiceTable services={[...services.value.values()]} search={searchText()} />
       ) : (

@@ -47,7 +47,7 @@ export function ServiceTable({ services, search = "" }: { services: readonly Ser
           cell: (service) => <span title={service.image}>{stripDigest(service.image)}</span>,
         },
         {
-          title: "Reached at",
+          title: "Endpoints",
           width: "16%",
           minViewport: "wide",
           cell: (service) => <ServiceEndpoints service={service} />,

@@ -34,7 +34,7 @@ export function useUpdatePlan({ ID }: ServiceDetails, spec: ServiceSpec | null, 
   return plan;
 }
 
-const PREVIEW_UNSUPPORTED = "The managers are of an earlier release, which does not tell what an update changes.";
+const PREVIEW_UNSUPPORTED = "The managers run an earlier release that cannot preview updates.";
 
 /** Returns whether the update can be submitted. */
 export const canSubmit = (plan: Plan | string | null): boolean =>
@@ -42,14 +42,14 @@ export const canSubmit = (plan: Plan | string | null): boolean =>
 
 export function UpdatePreview({ plan }: { plan: Plan | string | null }) {
   if (typeof plan === "string") return <p class="error-text">{plan}</p>;
-  if (!plan) return <p class="hint">Asking the managers…</p>;
+  if (!plan) return <p class="hint">Loading preview…</p>;
   const [step] = plan.Steps;
   return plan.Changed && step ? (
     <ul class="plan">
       <StepView step={step} />
-      {!step.Restarts && <li class="hint">No task restarts.</li>}
+      {!step.Restarts && <li class="hint">No tasks will restart.</li>}
     </ul>
   ) : (
-    <p class="hint">Nothing changes yet.</p>
+    <p class="hint">No changes.</p>
   );
 }

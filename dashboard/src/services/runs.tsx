@@ -22,7 +22,7 @@ const TONES: Record<string, Tone> = { running: "busy", complete: "good", failed:
 const runJob = (service: Service): Promise<boolean> =>
   runWithToast(
     () => sendJson<{ Run: number }>("POST", `/shoal/v1/cluster/services/${service.id}/run`, {}),
-    ({ Run }) => `Run ${Run} of ${service.name} begins.`,
+    ({ Run }) => `Started run ${Run} of ${service.name}.`,
   );
 
 const startTime = ({ StartedAt, Due }: JobRun): number => Date.parse(StartedAt ?? Due ?? "") / 1000 || 0;
@@ -40,7 +40,7 @@ export function JobRuns({ service }: { service: Service }) {
       </div>
       {runs.length > 0 && (
         <Table
-          label="Last runs"
+          label="Recent runs"
           rows={runs}
           rowKey={({ Number, Due }) => `${Number} ${Due}`}
           columns={[
@@ -59,7 +59,7 @@ export function JobRuns({ service }: { service: Service }) {
               cell: ({ State, ExitCode }) => ExitCode ?? (State === "complete" ? 0 : ""),
             },
             {
-              title: "Began",
+              title: "Started",
               width: "84px",
               cell: (run) => startTime(run) > 0 && <RelativeTime at={startTime(run)} />,
             },

@@ -38,7 +38,7 @@ export function Timeline({ tasks }: { tasks: readonly Task[] }) {
   return (
     <section>
       <div class="section-header">
-        <h2>Tasks over time</h2>
+        <h2>Task history</h2>
         <label class="inline hint">
           Last
           <select value={range} onChange={(event) => setSelected(Number(event.currentTarget.value))}>
@@ -51,7 +51,7 @@ export function Timeline({ tasks }: { tasks: readonly Task[] }) {
         </label>
       </div>
       <Table
-        label="Tasks over time, by slot"
+        label="Task history by slot"
         rows={groupBySlot(tasks)}
         rowKey={(slot) => slot.key}
         columns={[
@@ -75,7 +75,7 @@ export function Timeline({ tasks }: { tasks: readonly Task[] }) {
             cell: ({ newest }) => <RelativeTime at={newest.since} />,
           },
           {
-            title: "Look",
+            title: "Actions",
             width: "84px",
             minViewport: "half",
             cell: ({ newest }) => (

@@ -46,7 +46,7 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
   const submit = async (): Promise<void> => {
     const spec = updated as ServiceSpec;
     await updateService(details, imageOf(spec) === imageOf(details.Spec) ? spec : await pinImageDigest(spec));
-    toast(`${service.name} is being updated.`);
+    toast(`Updating ${service.name}.`);
     onClose();
   };
   const input = (field: SettingField) => (
@@ -61,7 +61,9 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
   return (
     <Form action="Update" canSubmit={!error && canSubmit(plan)} submit={submit} onCancel={onClose}>
       {service.stack && (
-        <p class="hint">This service is of the stack {service.stack}: its next deploy sets again what its file says.</p>
+        <p class="hint">
+          This service belongs to the stack {service.stack}. The next deployment resets it to the compose file.
+        </p>
       )}
       {groups.map((group, index) => (
         <details key={group} open={!index} class="services-group">
@@ -69,11 +71,11 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
           <div>{fields.filter((field) => field.group === group).map(input)}</div>
         </details>
       ))}
-      <h3>What changes</h3>
+      <h3>Changes</h3>
       {error ? (
         <p class="error-text">{error}</p>
       ) : updated === details.Spec ? (
-        <p class="hint">Nothing changes yet.</p>
+        <p class="hint">No changes.</p>
       ) : (
         <UpdatePreview plan={plan} />
       )}
@@ -99,7 +101,7 @@ function SettingInput({
         <select value={text} onChange={change}>
           {choices.map((choice) => (
             <option key={choice} value={choice}>
-              {choice || "the usual"}
+              {choice || "default"}
             </option>
           ))}
         </select>

@@ -18,7 +18,7 @@ test("failures before the update count for neither version", () => {
   ]);
   expect(groups.map(({ running, ...group }) => ({ ...group, running: running.map(({ id }) => id) }))).toEqual([
     { name: "New", running: ["d"], failed: 1, restarted: 1 },
-    { name: "Before", running: ["e", "g"], failed: 0, restarted: 1 },
+    { name: "Previous", running: ["e", "g"], failed: 0, restarted: 1 },
   ]);
 });
 

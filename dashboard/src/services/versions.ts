@@ -24,7 +24,7 @@ export function compareVersions(service: Service, tasks: readonly Task[]): Versi
   return [
     summarize("New", tasks.filter(isNew)),
     summarize(
-      "Before",
+      "Previous",
       tasks.filter((task) => !isNew(task)),
     ),
   ];

@@ -31,10 +31,9 @@ interface StackDetails {
 const stackPath = (name: string): string => `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`;
 
 async function remove(name: string, serviceCount: number): Promise<void> {
-  const text = `${formatCount(serviceCount, "service")} of it end, with its networks, secrets and configs that nothing else uses. Volumes stay.`;
-  if (!(await askConfirmation({ title: `Take down ${name}?`, text, action: "Take down", danger: true }))) return;
-  if (await runWithToast(() => sendJson("DELETE", stackPath(name)), `${name} is taken down.`))
-    navigate(pageUrl("stacks"));
+  const text = `This removes ${formatCount(serviceCount, "service")} and the stack's networks, secrets and configs that nothing else uses. Volumes are kept.`;
+  if (!(await askConfirmation({ title: `Remove stack ${name}?`, text, action: "Remove", danger: true }))) return;
+  if (await runWithToast(() => sendJson("DELETE", stackPath(name)), `Removed ${name}.`)) navigate(pageUrl("stacks"));
 }
 
 function Revisions({ stack, details }: { stack: Stack; details: StackDetails }) {
@@ -53,9 +52,9 @@ function Revisions({ stack, details }: { stack: Stack; details: StackDetails }) 
               <span>
                 <RelativeTime at={Date.parse(At) / 1000} /> {By && `by ${By}`} <span class="hint">{Note}</span>
               </span>
-              {number === stack.revision && <span class="hint">now</span>}
+              {number === stack.revision && <span class="hint">current</span>}
               {number !== stack.revision && canManage(stack.name) && (
-                <button onClick={() => setRollbackTarget(number)}>Go back to it</button>
+                <button onClick={() => setRollbackTarget(number)}>Roll back</button>
               )}
             </li>
           ))}
@@ -99,21 +98,21 @@ export function StackDetail({ stack }: { stack: Stack }) {
             <a class="button" href={pageUrl("deploy", { stack: stack.name })}>
               Deploy
             </a>
-            <button onClick={() => void remove(stack.name, members.length)}>Take down</button>
+            <button onClick={() => void remove(stack.name, members.length)}>Remove</button>
           </>
         )}
       </PageHeader>
       <PropertyList
         items={[
-          ["Revision", stack.revision || "none: it was not deployed by Shoal's own commands"],
+          ["Revision", stack.revision || "none (not deployed with shoal)"],
           ["Deployed", stack.at > 0 && <RelativeTime at={stack.at} />],
-          ["By", stack.by],
-          ["Follows", details?.Follow && [details.Follow.URL, details.Follow.Branch].filter(Boolean).join(" ")],
+          ["Deployed by", stack.by],
+          ["Git repository", details?.Follow && [details.Follow.URL, details.Follow.Branch].filter(Boolean).join(" ")],
           ["Commit", details?.Commit && <span class="mono">{details.Commit.slice(0, 12)}</span>],
-          ["Why the last commit is not deployed", details?.Trouble],
+          ["Git sync error", details?.Trouble],
         ]}
       />
-      {members.length ? <ServiceTable services={members} /> : <EmptyState title="It has no services" />}
+      {members.length ? <ServiceTable services={members} /> : <EmptyState title="No services" />}
       {error && <p class="error-text">{error}</p>}
       {details && details.Revisions.length > 0 && <Revisions stack={stack} details={details} />}
     </>

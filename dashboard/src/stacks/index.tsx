@@ -45,7 +45,7 @@ function StackTable() {
           sortKey: (stack) => TONE_RANK[stack.tone],
           cell: ({ tone, healthy, services }) => (
             <Status tone={tone}>
-              {healthy === services ? `${services} running` : `${services - healthy} of ${services} wrong`}
+              {healthy === services ? `${services} running` : `${services - healthy} of ${services} unhealthy`}
             </Status>
           ),
         },
@@ -56,7 +56,7 @@ function StackTable() {
           minViewport: "half",
           cell: ({ revision }) => revision || "–",
         },
-        { title: "By", minViewport: "half", sortKey: (stack) => stack.by, cell: ({ by }) => by },
+        { title: "Deployed by", minViewport: "half", sortKey: (stack) => stack.by, cell: ({ by }) => by },
         {
           title: "Deployed",
           width: "84px",
@@ -83,11 +83,11 @@ export default function Stacks({ segments: [name] }: PageProps) {
           </a>
         )}
       </PageHeader>
-      {name !== undefined && <EmptyState title="There is no such stack (any more)" />}
+      {name !== undefined && <EmptyState title="Stack not found" />}
       {stacks.value.size ? (
         <StackTable />
       ) : (
-        <EmptyState title="No stacks yet">A stack is what one compose file says.</EmptyState>
+        <EmptyState title="No stacks yet">Deploy a compose file to create a stack.</EmptyState>
       )}
     </>
   );

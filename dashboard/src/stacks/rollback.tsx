@@ -24,18 +24,18 @@ export function RollbackDialog({ path, name, revision, onClose }: Props) {
   }, [path, revision]);
   const submit = async (): Promise<void> => {
     await sendJson("POST", `${path}/rollback?to=${revision}`);
-    toast(`${name} goes back to revision ${revision}.`);
+    toast(`Rolling back ${name} to revision ${revision}.`);
     onClose();
   };
   return (
-    <Dialog wide title={`Go back to revision ${revision} of ${name}`} onClose={onClose}>
-      <Form action="Go back" canSubmit={Boolean(plan?.Changed)} submit={submit} onCancel={onClose}>
+    <Dialog wide title={`Roll back ${name} to revision ${revision}`} onClose={onClose}>
+      <Form action="Roll back" canSubmit={Boolean(plan?.Changed)} submit={submit} onCancel={onClose}>
         {error ? (
           <p class="error-text">{error}</p>
         ) : plan ? (
           <PlanView plan={plan} />
         ) : (
-          <p class="hint">Asking the managers…</p>
+          <p class="hint">Loading preview…</p>
         )}
       </Form>
     </Dialog>

@@ -47,9 +47,9 @@ export function TaskDetail({ task }: { task: Task }) {
       <PropertyList
         items={[
           ["Node", node && <a href={pageUrl("nodes", node.id)}>{node.name}</a>],
-          ["In this state", <RelativeTime at={task.since} />],
+          ["Time in state", <RelativeTime at={task.since} />],
           ["Created", <RelativeTime at={task.created} />],
-          ["Id", <span class="mono">{task.id}</span>],
+          ["ID", <span class="mono">{task.id}</span>],
           ["Container", task.container && <span class="mono">{task.container.slice(0, 12)}</span>],
         ]}
       />
@@ -57,7 +57,7 @@ export function TaskDetail({ task }: { task: Task }) {
       {others.length > 0 && (
         <section>
           <div class="section-header">
-            <h2>Before and after it</h2>
+            <h2>Other tasks in this slot</h2>
           </div>
           <TaskTable tasks={others} />
         </section>

@@ -11,16 +11,16 @@ import { TaskDetail } from "./detail";
 import { TaskTable } from "./list";
 
 const FILTERS: Record<string, { title: string; tasks: () => Task[] }> = {
-  "": { title: "Now", tasks: () => [...currentTasksByService.value.values()].flat() },
+  "": { title: "Current", tasks: () => [...currentTasksByService.value.values()].flat() },
   wrong: {
-    title: "Wrong",
+    title: "Unhealthy",
     tasks: () =>
       FILTERS[""]!.tasks().filter((task) =>
         ["bad", "warn"].includes(taskHealth(task, nodes.value.get(task.node)).tone),
       ),
   },
-  waiting: { title: "Waiting", tasks: () => FILTERS[""]!.tasks().filter((task) => !task.node) },
-  ended: { title: "Ended", tasks: () => [...tasks.value.values()].filter((task) => TERMINAL_STATES.has(task.state)) },
+  waiting: { title: "Unscheduled", tasks: () => FILTERS[""]!.tasks().filter((task) => !task.node) },
+  ended: { title: "Exited", tasks: () => [...tasks.value.values()].filter((task) => TERMINAL_STATES.has(task.state)) },
 };
 
 export default function Tasks({ segments: [id], query }: PageProps) {
@@ -33,14 +33,14 @@ export default function Tasks({ segments: [id], query }: PageProps) {
     <>
       <PageHeader title="Tasks" note={<span class="hint">{formatCount(list.length, "task")}</span>}>
         <SegmentedControl
-          label="Which tasks"
+          label="Filter by state"
           name="state"
           options={Object.entries(FILTERS).map(([name, { title }]) => [name, title])}
         />
         <SearchField label="Search tasks" />
       </PageHeader>
-      {id !== undefined && <EmptyState title="There is no such task (any more)" />}
-      {list.length ? <TaskTable tasks={list} search={searchText()} /> : <EmptyState title="No such tasks" />}
+      {id !== undefined && <EmptyState title="Task not found" />}
+      {list.length ? <TaskTable tasks={list} search={searchText()} /> : <EmptyState title="No matching tasks" />}
     </>
   );
 }

@@ -72,7 +72,7 @@ export default function TerminalPage({ query }: PageProps) {
       tasks.value.get(task) ??
       [...tasks.value.values()].find((candidate) => hasRunningContainer(candidate) && candidate.service === service);
     if (selected) openTaskTerminal(selected, command);
-    else toast("No task of this service runs now.", true);
+    else toast("This service has no running tasks.", true);
   };
   return (
     <div class="terminal">
@@ -93,11 +93,11 @@ export default function TerminalPage({ query }: PageProps) {
             {SHELLS.map((name) => (
               <option key={name}>{name}</option>
             ))}
-            <option value={CUSTOM_COMMAND}>Another program…</option>
+            <option value={CUSTOM_COMMAND}>Custom command…</option>
           </select>
           {shell === CUSTOM_COMMAND && (
             <input
-              aria-label="Program"
+              aria-label="Command"
               placeholder="python3 -i"
               value={customCommand}
               onInput={(event) => setCustomCommand(event.currentTarget.value)}
@@ -111,8 +111,8 @@ export default function TerminalPage({ query }: PageProps) {
       {activeSession.value ? (
         <Screen session={activeSession.value} />
       ) : query.get("task") && connection.value.state === "waiting" ? null : (
-        <EmptyState title={query.get("task") ? "There is no such task" : "No terminal is open"}>
-          Choose a service whose container you want to look into.
+        <EmptyState title={query.get("task") ? "Task not found" : "No terminal is open"}>
+          Select a service to open a shell in one of its containers.
         </EmptyState>
       )}
     </div>
@@ -146,7 +146,7 @@ function Screen({ session }: { session: TerminalSession }) {
               >
                 {tab.title}
               </button>
-              <button class="quiet" aria-label={`Close the terminal of ${tab.title}`} onClick={() => close(tab)}>
+              <button class="quiet" aria-label={`Close terminal ${tab.title}`} onClick={() => close(tab)}>
                 <Icon name="close" size={14} />
               </button>
             </span>
@@ -166,7 +166,7 @@ function Screen({ session }: { session: TerminalSession }) {
         {state === "starting" ? (
           <Status tone="busy">Opening…</Status>
         ) : state === "open" ? (
-          <span class="hint">Ctrl+F6 leaves the terminal.</span>
+          <span class="hint">Press Ctrl+F6 to move focus out of the terminal.</span>
         ) : (
           <Status tone={state.failed ? "bad" : "off"}>{state.message}</Status>
         )}
@@ -177,7 +177,7 @@ function Screen({ session }: { session: TerminalSession }) {
 
 async function copy(session: TerminalSession): Promise<void> {
   const text = session.selection();
-  if (!text) toast("Select something in the terminal first.");
+  if (!text) toast("Select text in the terminal first.");
   else await navigator.clipboard.writeText(text).then(() => toast("Copied."), reportClipboardDenied);
 }
 
@@ -186,4 +186,4 @@ async function paste(session: TerminalSession): Promise<void> {
 }
 
 const reportClipboardDenied = (): void =>
-  toast("The browser does not let this page use the clipboard. Ctrl+C and Ctrl+V work.", true);
+  toast("The browser denied clipboard access. Use Ctrl+C and Ctrl+V instead.", true);

@@ -138,8 +138,9 @@ export class TerminalSession {
   /** Inspects the exec to find out why the socket closed, which the socket does not report. */
   private async onSocketClosed(): Promise<void> {
     const exec = await getJson<Exec>(`/exec/${this.execId}/json`).catch(() => null);
-    if (!exec || exec.Running) this.end("The connection is lost. What ran in the terminal may run on.", true);
-    else this.end(`The program has ended with exit code ${exec.ExitCode ?? 0}.`, false);
+    if (!exec || exec.Running)
+      this.end("Connection lost. Processes started in this terminal may still be running.", true);
+    else this.end(`Process exited with code ${exec.ExitCode ?? 0}.`, false);
   }
 
   private end(message: string, failed: boolean): void {

@@ -12,7 +12,7 @@ export function Meter({
 }) {
   const share = value === null || !capacity ? 0 : Math.min(value / capacity, 1);
   return (
-    <span class="meter" role="img" aria-label={`${label}: ${value === null ? "not known" : text}`} title={text}>
+    <span class="meter" role="img" aria-label={`${label}: ${value === null ? "unknown" : text}`} title={text}>
       {label}
       <span class="track">
         <span class={share > 0.9 ? "full" : ""} style={{ width: `${share * 100}%` }} />

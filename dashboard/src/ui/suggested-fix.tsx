@@ -2,7 +2,7 @@
 export function SuggestedFix({ step }: { step: string }) {
   return (
     <p class="suggested-fix">
-      <strong>Next:</strong>{" "}
+      <strong>Suggested fix:</strong>{" "}
       {step.split("`").map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}
     </p>
   );

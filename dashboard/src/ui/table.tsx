@@ -72,7 +72,7 @@ export function Table<T>({ label, rows, rowKey, columns }: Props<T>) {
   const start = Math.min(from, list.length);
   const end = Math.min(Math.max(to, start), list.length);
   const columnClass = (column: Column<T>): string => `${column.numeric ? "numeric " : ""}${column.minViewport ?? ""}`;
-  if (!rows.length) return <EmptyState title="Nothing matches" />;
+  if (!rows.length) return <EmptyState title="No matches" />;
   return (
     <table class="table" aria-label={label} aria-rowcount={list.length + 1}>
       <colgroup>

@@ -37,10 +37,10 @@ export function TaskSelector({
   return (
     <>
       <select aria-label="Service" value={service} onChange={(event) => onSelect(event.currentTarget.value, "")}>
-        <option value="">Choose a service…</option>
+        <option value="">Select a service…</option>
         {stacks.map(([stack, members]) => (
-          <optgroup key={stack} label={stack || "Without a stack"}>
-            {allowStack && stack && <option value={STACK_PREFIX + stack}>All of {stack}</option>}
+          <optgroup key={stack} label={stack || "No stack"}>
+            {allowStack && stack && <option value={STACK_PREFIX + stack}>All services in {stack}</option>}
             {members.map(({ id, name }) => (
               <option key={id} value={id}>
                 {name}

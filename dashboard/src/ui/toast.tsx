@@ -47,7 +47,7 @@ export function Toasts() {
         <div key={id} class="toast">
           <Status tone={failed ? "bad" : "good"} />
           <p>{text}</p>
-          <button class="quiet" aria-label="Close this message" onClick={() => remove(id)}>
+          <button class="quiet" aria-label="Dismiss" onClick={() => remove(id)}>
             <Icon name="close" size={16} />
           </button>
         </div>

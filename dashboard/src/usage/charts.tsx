@@ -70,7 +70,7 @@ export function formatRate(rate: number): string {
 const formatLatency = (seconds: number): string =>
   seconds < 1 ? `${Math.round(seconds * 1000)} ms` : `${seconds.toFixed(1)} s`;
 
-/** Charts the HTTP requests to a service's web addresses. */
+/** Charts the HTTP requests to a service's domains. */
 export function WebCharts({ service }: { service: string }) {
   const usage = useUsage();
   const points = (metric: 0 | 1 | 2 | 3) => usage.sums("web", [service], metric);
@@ -79,7 +79,7 @@ export function WebCharts({ service }: { service: string }) {
       <Chart title="Requests" points={points(REQUESTS)} format={formatRate} minScale={1} />
       <Chart title="4xx" points={points(CLIENT_ERRORS)} format={formatRate} minScale={1} />
       <Chart title="5xx" points={points(SERVER_ERRORS)} format={formatRate} minScale={1} />
-      <Chart title="Time" points={points(LATENCY)} format={formatLatency} minScale={0.1} />
+      <Chart title="Latency" points={points(LATENCY)} format={formatLatency} minScale={0.1} />
     </div>
   );
 }

@@ -22,16 +22,16 @@ interface Props {
 export function HistoryCharts({ kind, metric, days }: Props) {
   const since = useMemo(() => Math.floor(Date.now() / 1000) - days * 86400, [days]);
   const [history, error] = useFetch<UsageHistory>(`/shoal/v1/cluster/usage/history?since=${since}`);
-  if (error) return <EmptyState title="The last days could not be read">{error}</EmptyState>;
+  if (error) return <EmptyState title="Failed to load usage history">{error}</EmptyState>;
   if (!history) return null;
   const matching = history[kind].filter(({ Name, Points }) => Points.length && matchesSearch(searchText(), Name));
   const timestamps = timeAxis(history);
   return (
     <>
       {history.Missing.length > 0 && (
-        <Notice tone="warn">Not all is known: {history.Missing.join(", ")} did not answer.</Notice>
+        <Notice tone="warn">The data is incomplete: {history.Missing.join(", ")} did not respond.</Notice>
       )}
-      {!matching.length && <EmptyState title="Nothing found">Nodes tell every 5 minutes what they use.</EmptyState>}
+      {!matching.length && <EmptyState title="No usage data">Nodes report their usage every 5 minutes.</EmptyState>}
       <div class="usage-charts">
         {matching
           .sort((a, b) => peakValue(b, metric) - peakValue(a, metric))
@@ -47,7 +47,9 @@ export function HistoryCharts({ kind, metric, days }: Props) {
             </a>
           ))}
       </div>
-      {matching.length > MAX_CHARTS && <p class="hint">The {MAX_CHARTS} with the highest peaks. Search for others.</p>}
+      {matching.length > MAX_CHARTS && (
+        <p class="hint">Showing the top {MAX_CHARTS} by peak usage. Search to find others.</p>
+      )}
     </>
   );
 }

@@ -50,7 +50,7 @@ function LiveCharts({ grouping, metric }: { grouping: string; metric: Metric }) 
     .filter(({ name }) => matchesSearch(searchText(), name))
     .map((item) => ({ item, used: currentUsage(item) }))
     .sort((a, b) => b.used - a.used);
-  if (!ranked.length) return <EmptyState title="Nothing matches" />;
+  if (!ranked.length) return <EmptyState title="No matches" />;
   return (
     <div class="usage-charts">
       {ranked.slice(0, MAX_CHARTS).map(({ item }) => (
@@ -63,7 +63,7 @@ function LiveCharts({ grouping, metric }: { grouping: string; metric: Metric }) 
           />
         </a>
       ))}
-      {ranked.length > MAX_CHARTS && <p class="hint">The {MAX_CHARTS} that use most. Search for others.</p>}
+      {ranked.length > MAX_CHARTS && <p class="hint">Showing the top {MAX_CHARTS} by usage. Search to find others.</p>}
     </div>
   );
 }
@@ -78,16 +78,16 @@ export default function Usage({ query }: PageProps) {
     <>
       <PageHeader title="Usage">
         <SegmentedControl
-          label="Since when"
+          label="Time range"
           name="since"
           options={[
-            ["", "Now"],
+            ["", "Live"],
             ["day", "Day"],
             ["week", "Week"],
           ]}
         />
         <SegmentedControl
-          label="Of what"
+          label="Group by"
           name="of"
           options={[
             ["", "Services"],
@@ -95,7 +95,7 @@ export default function Usage({ query }: PageProps) {
           ]}
         />
         <SegmentedControl
-          label="Which figure"
+          label="Metric"
           name="figure"
           options={[
             ["", "CPU"],

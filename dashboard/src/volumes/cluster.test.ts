@@ -19,21 +19,21 @@ test("the most important condition determines the status", () => {
     return `${tone} ${label}: ${reason}`;
   };
   const Aside = [{ Node: "db2", Name: "shop_data.before-2" }];
-  const Trouble = "no other node can have a copy";
+  const Trouble = "no node can hold a replica";
   const Nodes = [{ Name: "db1", State: "down" }];
-  expect(describeHealth({})).toBe("good copied: ");
-  expect(describeHealth({ Aside })).toBe("warn set aside: data of an earlier home: shop_data.before-2 on db2");
-  expect(describeHealth({ Aside, Copies: data.Copies!.slice(1) })).toBe("busy being copied: 1 of 2 copies");
-  expect(describeHealth({ Aside, Trouble })).toBe(`warn troubled: ${Trouble}`);
+  expect(describeHealth({})).toBe("good replicated: ");
+  expect(describeHealth({ Aside })).toBe("warn leftover data: from a former primary: shop_data.before-2 on db2");
+  expect(describeHealth({ Aside, Copies: data.Copies!.slice(1) })).toBe("busy replicating: 1 of 2 replicas");
+  expect(describeHealth({ Aside, Trouble })).toBe(`warn degraded: ${Trouble}`);
   expect(describeHealth({ Trouble, Moving: "db2", Closed: true })).toBe(
-    "busy moves to db2: its services wait for the rest",
+    "busy moving to db2: services are stopped for the final sync",
   );
-  expect(describeHealth({ Trouble, Nodes })).toBe("bad away: its node db1 is down");
+  expect(describeHealth({ Trouble, Nodes })).toBe("bad unavailable: primary node db1 is down");
 });
 
 test("local volumes unknown to the managers are included", () => {
   expect(mergeVolumes([data], ["shop_data", "new"], "db1")).toEqual([data, localVolume("new", "db1")]);
-  expect(volumeHealth(localVolume("new", "db1")).label).toBe("there");
+  expect(volumeHealth(localVolume("new", "db1")).label).toBe("available");
 });
 
 test("the snapshot time is that of the newest replica", () => {

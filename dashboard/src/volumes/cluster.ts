@@ -61,21 +61,23 @@ export function volumeHealth(volume: Volume): VolumeHealth {
   const primary = Nodes.find(({ Name }) => Name === Home);
   const readyReplicas = Copies.filter(({ Taken }) => Taken).length;
   if (primary && primary.State !== "ready")
-    return { tone: "bad", label: "away", reason: `its node ${Home} is ${primary.State}` };
+    return { tone: "bad", label: "unavailable", reason: `primary node ${Home} is ${primary.State}` };
   if (Moving) {
-    const reason = Closed ? "its services wait for the rest" : Trouble || "its services run meanwhile";
-    return { tone: "busy", label: `moves to ${Moving}`, reason };
+    const reason = Closed
+      ? "services are stopped for the final sync"
+      : Trouble || "services keep running while data is copied";
+    return { tone: "busy", label: `moving to ${Moving}`, reason };
   }
-  if (Trouble || Note) return { tone: "warn", label: "troubled", reason: Trouble || Note || "" };
+  if (Trouble || Note) return { tone: "warn", label: "degraded", reason: Trouble || Note || "" };
   if (readyReplicas < Wanted)
     return {
       tone: "busy",
-      label: "being copied",
-      reason: `${readyReplicas} of ${formatCount(Wanted, "copy", "copies")}`,
+      label: "replicating",
+      reason: `${readyReplicas} of ${formatCount(Wanted, "replica")}`,
     };
   if (Aside.length) {
     const names = Aside.map(({ Name, Node }) => `${Name} on ${Node}`).join(", ");
-    return { tone: "warn", label: "set aside", reason: `data of an earlier home: ${names}` };
+    return { tone: "warn", label: "leftover data", reason: `from a former primary: ${names}` };
   }
-  return { tone: "good", label: Wanted ? "copied" : "there", reason: "" };
+  return { tone: "good", label: Wanted ? "replicated" : "available", reason: "" };
 }

@@ -25,10 +25,10 @@ interface Props {
 /** Removes a volume from all nodes. A volume that exists only on this node is removed directly. */
 async function remove({ Name, Home, Nodes }: Volume): Promise<boolean> {
   const isLocalOnly = !Home && Nodes.length === 1 && Nodes[0]?.Name === session.value?.server;
-  const text = `All its files are lost${isLocalOnly ? "" : ", on all nodes, with its copies"}. Backups stay.`;
+  const text = `All data in the volume will be deleted${isLocalOnly ? "" : " from all nodes, including replicas"}. Backups are kept.`;
   if (!(await askConfirmation({ title: `Remove volume ${Name}?`, text, action: "Remove", danger: true }))) return false;
   const path = isLocalOnly ? "/volumes" : VOLUMES_PATH;
-  return runWithToast(() => sendJson("DELETE", `${path}/${encodeURIComponent(Name)}`), `${Name} is removed.`);
+  return runWithToast(() => sendJson("DELETE", `${path}/${encodeURIComponent(Name)}`), `Removed ${Name}.`);
 }
 
 export function VolumeDetail({ volume, consumers, reload }: Props) {
@@ -43,7 +43,7 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
   const cancelMove = (): Promise<boolean> =>
     runWithToast(
       () => sendJson("POST", `${VOLUMES_PATH}/${encodeURIComponent(Name)}/move`, { Node: HomeID }),
-      `${Name} stays on ${Home}.`,
+      `Move canceled. ${Name} stays on ${Home}.`,
     );
   const removeAll = async (): Promise<void> => {
     if (await remove(volume)) navigate(pageUrl("volumes"));
@@ -57,7 +57,7 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
       >
         {isPrimaryReady && canCall(`POST ${VOLUMES_PATH}/{name}/move`) && (
           <button onClick={() => (Moving ? void cancelMove().then(reload) : setOpen("move"))}>
-            {Moving ? "Stay" : "Move"}
+            {Moving ? "Cancel move" : "Move"}
           </button>
         )}
         {canCall("POST /shoal/v1/volumes/backup") && <button onClick={() => setOpen("backup")}>Back up</button>}
@@ -68,12 +68,12 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
       {reason && <Notice tone={tone}>{reason}</Notice>}
       <PropertyList
         items={[
-          ["Home", Home],
+          ["Primary node", Home],
           ["Nodes", !Home && Nodes.map((node) => node.Name).join(", ")],
-          ["Moves to", Moving && `${Moving}${Closed ? ", its services wait" : ""}`],
+          ["Moving to", Moving && `${Moving}${Closed ? " (services stopped)" : ""}`],
           ["Size", Size ? formatBytes(Size) : ""],
           ["Last backup", BackedUp ? <RelativeTime at={toUnixSeconds(BackedUp)} /> : Target ? "none yet" : ""],
-          ["Backups go to", Target],
+          ["Backup target", Target],
           ["Used by", <ConsumerList consumers={consumers} />],
         ]}
       />
@@ -90,11 +90,11 @@ function ReplicaTable({ replicas, desired }: { replicas: readonly Replica[]; des
   return (
     <section>
       <div class="section-header">
-        <h2>{`${readyReplicas} of ${desired} copies`}</h2>
+        <h2>{`${readyReplicas} of ${desired} replicas`}</h2>
       </div>
       {replicas.length > 0 && (
         <Table
-          label="Copies"
+          label="Replicas"
           rows={replicas}
           rowKey={({ Node }) => Node}
           columns={[
@@ -105,7 +105,7 @@ function ReplicaTable({ replicas, desired }: { replicas: readonly Replica[]; des
                 State !== "ready" ? (
                   <Status tone="bad">{State}</Status>
                 ) : (
-                  <Status tone={Taken ? "good" : "busy"}>{Taken ? "there" : "on its way"}</Status>
+                  <Status tone={Taken ? "good" : "busy"}>{Taken ? "ready" : "syncing"}</Status>
                 ),
             },
             { title: "Age", width: "90px", cell: ({ Taken }) => Taken && <RelativeTime at={toUnixSeconds(Taken)} /> },
@@ -119,19 +119,19 @@ function ReplicaTable({ replicas, desired }: { replicas: readonly Replica[]; des
 /** Lists data left on former primaries, which is never removed automatically. */
 function FormerPrimaryData({ volume: { Aside = [] }, reload }: Pick<Props, "volume" | "reload">) {
   const discard = async (name: string, node: string): Promise<void> => {
-    const text = `It is what ${node} had when another node took its place. What was written there last may be nowhere else.`;
+    const text = `This is the data that ${node} held when the volume failed over. It may contain writes that were never replicated.`;
     if (!(await askConfirmation({ title: `Remove ${name}?`, text, action: "Remove", danger: true }))) return;
-    await runWithToast(() => sendJson("DELETE", `${VOLUMES_PATH}/${encodeURIComponent(name)}`), `${name} is removed.`);
+    await runWithToast(() => sendJson("DELETE", `${VOLUMES_PATH}/${encodeURIComponent(name)}`), `Removed ${name}.`);
     await reload();
   };
   if (!Aside.length) return null;
   return (
     <section>
       <div class="section-header">
-        <h2>Data of earlier homes</h2>
+        <h2>Data on former primary nodes</h2>
       </div>
       <Table
-        label="Data of earlier homes"
+        label="Data on former primary nodes"
         rows={Aside}
         rowKey={({ Name, Node }) => `${Name} ${Node}`}
         columns={[

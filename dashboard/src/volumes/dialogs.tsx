@@ -16,7 +16,7 @@ export function CreateVolumeDialog({ node, onClose }: { node: string; onClose: (
   const [options, setOptions] = useState("");
   const submit = async (): Promise<void> => {
     await sendJson("POST", "/volumes/create", { Name: name, DriverOpts: labelsCodec.parse(options, undefined) });
-    toast(`${name} is there.`);
+    toast(`Created ${name}.`);
     onClose();
   };
   return (
@@ -27,7 +27,7 @@ export function CreateVolumeDialog({ node, onClose }: { node: string; onClose: (
           <input required autoFocus value={name} onInput={(event) => setName(event.currentTarget.value.trim())} />
         </label>
         <label>
-          Options of its driver
+          Driver options
           <textarea
             rows={3}
             spellcheck={false}
@@ -53,15 +53,18 @@ export function MoveVolumeDialog({ volume: { Name, HomeID }, onClose }: Props) {
   const [node, setNode] = useState(candidates[0]?.id ?? "");
   const submit = async (): Promise<void> => {
     await sendJson("POST", `${VOLUMES_PATH}/${encodeURIComponent(Name)}/move`, { Node: node });
-    toast(`${Name} moves to ${nodes.value.get(node)?.name ?? node}.`);
+    toast(`Moving ${Name} to ${nodes.value.get(node)?.name ?? node}.`);
     onClose();
   };
   return (
     <Dialog title={`Move ${Name}`} onClose={onClose}>
       <Form action="Move" canSubmit={Boolean(node)} submit={submit} onCancel={onClose}>
-        <p>Its data is copied while its services run. Then they stop for a moment, and go on at the new node.</p>
+        <p>
+          Data is copied while the services keep running. They then stop for the final sync and restart on the new node.
+        </p>
         <label>
-          To node
+          {" "}
+          Destination node
           <select value={node} onChange={(event) => setNode(event.currentTarget.value)}>
             {candidates.map(({ id, name }) => (
               <option key={id} value={id}>
@@ -89,20 +92,21 @@ export function BackupDialog({ volume: { Name, Target }, onClose }: Props) {
     await postWithProgress("/shoal/v1/volumes/backup", { Volume: Name, Target: target }, (message) =>
       setProgress(formatProgress(message)),
     );
-    toast(`${Name} is saved in ${target}.`);
+    toast(`Backed up ${Name} to ${target}.`);
     onClose();
   };
   return (
     <Dialog title={`Back up ${Name}`} onClose={onClose}>
       {error || targets?.length === 0 ? (
-        <EmptyState title={error || "There is no place for backups yet"}>
-          <code>shoal volume target add NAME REPOSITORY</code> makes one.
+        <EmptyState title={error || "No backup targets yet"}>
+          Add one with <code>shoal volume target add NAME REPOSITORY</code>.
         </EmptyState>
       ) : (
         <Form action="Back up" canSubmit={Boolean(target)} submit={submit} onCancel={onClose}>
-          <p>Containers that write to it stand still for a moment.</p>
+          <p>Containers that write to the volume are paused briefly.</p>{" "}
           <label>
-            To
+            {" "}
+            Backup target
             <select value={target} onChange={(event) => setSelected(event.currentTarget.value)}>
               {targets?.map((option) => (
                 <option key={option.Name} value={option.Name}>

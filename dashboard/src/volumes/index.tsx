@@ -36,11 +36,11 @@ export default function Volumes({ segments: [name] }: PageProps) {
           </button>
         )}
       </PageHeader>
-      {name !== undefined && volumes && <EmptyState title="There is no such volume (any more)" />}
+      {name !== undefined && volumes && <EmptyState title="Volume not found" />}
       {error ? (
-        <EmptyState title="The volumes could not be read">{error}</EmptyState>
+        <EmptyState title="Failed to load volumes">{error}</EmptyState>
       ) : volumes && !volumes.length ? (
-        <EmptyState title="No volumes yet">A volume comes with the first task that mounts it.</EmptyState>
+        <EmptyState title="No volumes yet">A volume is created when a task first mounts it.</EmptyState>
       ) : (
         volumes && <VolumeTable volumes={volumes} consumersOf={consumersOf} />
       )}
@@ -136,7 +136,7 @@ function VolumeTable({
           cell: (volume) => <span title={nodeNames(volume)}>{nodeNames(volume)}</span>,
         },
         {
-          title: "Copies",
+          title: "Replicas",
           width: "88px",
           minViewport: "half",
           sortKey: (volume) => newestSnapshotTime(volume) ?? 0,
