@@ -83,8 +83,12 @@ def _time_removal(made: ClusterLab, probes: Probes, name: str) -> tuple[float, f
     probes.follow(everybody)
     address = service_vips(made.hosts[0])[name][NETWORK]
     guests = [member for member in everybody if not member.service]
-    made.cluster.until(lambda: len(_resolve_name(probes, guests, name)) == len(guests), f"all are told of {name}")
-    made.cluster.until(lambda: len(_probe_address(probes, guests, address)) == len(guests), f"all reach {name}")
+    made.cluster.until(
+        lambda: len(_resolve_name(probes, guests, name)) == len(guests), f"all containers resolve {name}"
+    )
+    made.cluster.until(
+        lambda: len(_probe_address(probes, guests, address)) == len(guests), f"all containers reach {name}"
+    )
     made.hosts[0].docker("service", "rm", name)
     begin = time.monotonic()
     named = reached = 0.0
@@ -93,7 +97,7 @@ def _time_removal(made: ClusterLab, probes: Probes, name: str) -> tuple[float, f
             named = time.monotonic() - begin
         if not reached and not _probe_address(probes, guests, address, patience=0.02):
             reached = time.monotonic() - begin - 0.02
-        assert time.monotonic() - begin < WAIT_TIMEOUT, f"{name} does not go"
+        assert time.monotonic() - begin < WAIT_TIMEOUT, f"timed out waiting for the removal of {name}"
     return named, reached
 
 

@@ -66,5 +66,5 @@ def poll_until(condition: Callable[[], bool], seconds: float = 300) -> float:
         if condition():
             return begin
         if begin > deadline:
-            raise TimeoutError(f"nothing after {seconds} s")
+            raise TimeoutError(f"timed out after {seconds}s")
         time.sleep(max(0.02, 3 * (time.monotonic() - begin)))

@@ -51,7 +51,6 @@ async def measure_commit_latency(store: StateStore, turn: int = 0) -> float:
 
 
 async def measure_commit_rate(store: StateStore) -> float:
-    """Return the commits per second of concurrent proposers."""
 
     async def propose(proposer: int) -> None:
         for number in range(COMMITS_PER_PROPOSER):

@@ -78,7 +78,7 @@ def _create_sparse_file(path: Path) -> Path:
 
 
 def _time_command(made: Path, *command: str) -> float:
-    """Return the seconds that a command takes. Its output file `made` is removed afterward."""
+    """Return the seconds that a command takes. `output_file` is removed afterward."""
     begin = time.perf_counter()
     subprocess.run(command, check=True, env=USER_ENV, stdout=subprocess.DEVNULL)
     took = time.perf_counter() - begin

@@ -62,7 +62,7 @@ def run_shoald(*flags: str, disk: Path = _TMPFS, new: bool = False) -> Iterator[
 def run_dockerd(disk: Path = _TMPFS, beside: str = "") -> Iterator[BenchDaemon | None]:
     """Run dockerd with private directories on `disk`, or yield None if it is not installed.
 
-    It gets its own network namespace, or runs without networking in the namespace `beside`.
+    It gets its own network namespace, or runs without networking in `shared_netns`.
     """
     if shutil.which("dockerd") is None:
         yield None
@@ -105,7 +105,7 @@ def _wait_until_ready(folder: Path, process: subprocess.Popen[bytes]) -> BenchDa
     deadline = time.monotonic() + 60
     while True:
         if process.poll() is not None or time.monotonic() > deadline:
-            raise RuntimeError(f"dockerd did not come up:\n{(folder / 'log').read_text()[-2000:]}")
+            raise RuntimeError(f"dockerd failed to start:\n{(folder / 'log').read_text()[-2000:]}")
         try:
             client = ApiClient(socket)
             client.ping()

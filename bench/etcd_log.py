@@ -58,7 +58,6 @@ async def measure_put_latency(client: EtcdClient) -> float:
 
 
 async def measure_put_rate(client: EtcdClient) -> float:
-    """Return the puts per second of concurrent writers."""
 
     async def write(writer: int) -> None:
         for number in range(COMMITS_PER_PROPOSER):

@@ -19,12 +19,10 @@ class BenchResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
     @property
     def ratio(self) -> float | None:
-        """The value divided by the reference's, or None without a reference."""
         return self.value / self.peer_value if self.peer_value else None
 
 
 def format_json_line(figure: BenchResult) -> str:
-    """Format a result as one JSON object."""
     fields = msgspec.to_builtins(figure)
     if figure.ratio is not None:
         fields["ratio"] = round(figure.ratio, 3)

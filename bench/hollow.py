@@ -96,7 +96,6 @@ class HollowCluster(NamedTuple):
     folder: Path
 
     def manager_cpu_seconds(self) -> float:
-        """Return the manager's CPU seconds so far."""
         return _cpu_seconds(self.manager)
 
     def count_peers(self) -> int:
@@ -172,7 +171,7 @@ def _run_workers(folder: Path, first: int, count: int) -> AbstractContextManager
 def _read_progress(folder: Path, *workers: subprocess.Popen[bytes]) -> tuple[int, int, int]:
     """Return the counts of open sessions, started containers and known peers. Raises RuntimeError if a worker process exited."""
     if any(process.poll() is not None for process in workers):
-        raise RuntimeError("the workers ended too soon")
+        raise RuntimeError("a worker process exited unexpectedly")
     told = [[int(word) for word in path.read_text().split()] for path in folder.glob("progress*[0-9]")]
     connected, started, peers = (sum(one[number] for one in told) for number in range(3))
     return connected, started, peers
@@ -221,7 +220,7 @@ def _run_process(command: list[str], log: Path, told: bytes = b"") -> Iterator[s
         process.terminate()
         process.wait()
         if ended:
-            raise RuntimeError(f"{' '.join(command)} ended too soon:\n{log.read_text()[-3000:]}")
+            raise RuntimeError(f"{' '.join(command)} exited unexpectedly:\n{log.read_text()[-3000:]}")
 
 
 def _service_spec(name: str, replicas: int) -> dict[str, Any]:
@@ -246,7 +245,6 @@ def _cpu_seconds(process: subprocess.Popen[bytes]) -> float:
 
 
 def _peak_memory_mb(process: subprocess.Popen[bytes]) -> float:
-    """Return the process's peak resident memory in MB."""
     lines = Path(f"/proc/{process.pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) * 1024 / 1e6 for line in lines if line.startswith("VmHWM:"))
 

@@ -88,7 +88,7 @@ class HollowHost:
     def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None: ...
 
     def log(self, container_id: str) -> LogReader:
-        raise NotFound(f"container {container_id} is hollow: it has no log")
+        raise NotFound(f"container {container_id} is simulated and has no log")
 
     def _update_container(self, task_id: str, **fields: Any) -> ObservedContainer:
         seen = self._containers[task_id] = replace(self._containers[task_id], **fields)

@@ -54,7 +54,7 @@ def main(arguments: Sequence[str]) -> int:
     given = _parser().parse_args(arguments)
     names = BENCHMARKS if "all" in given.names else given.names
     if absent := missing_programs(names):
-        print(f"bench/run needs {', '.join(absent)}: run `packaging/setup bench` first.", file=sys.stderr)
+        print(f"bench/run requires {', '.join(absent)}: run `packaging/setup bench` first.", file=sys.stderr)
         return 1
     log_to_stderr()
     sizes = {name: value for name in ("nodes", "tasks") if (value := getattr(given, name)) is not None}
@@ -81,7 +81,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "names", nargs="+", metavar="NAME", choices=(*BENCHMARKS, "all"), help=", ".join((*BENCHMARKS, "all"))
     )
-    parser.add_argument("--json", action="store_true", help="one JSON object per figure")
-    parser.add_argument("--nodes", type=int, help="how many hollow nodes")
-    parser.add_argument("--tasks", type=int, help="how many hollow tasks")
+    parser.add_argument("--json", action="store_true", help="Print one JSON object per result")
+    parser.add_argument("--nodes", type=int, help="Number of simulated nodes")
+    parser.add_argument("--tasks", type=int, help="Number of simulated tasks")
     return parser

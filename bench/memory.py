@@ -1,5 +1,4 @@
-"""Memory (PSS) of the daemons: idle as they are installed, what each container adds beside its own processes, and idle after
-`swarm init`."""
+"""Measures the daemons' memory (PSS): idle after installation, per running container, and idle after `swarm init`."""
 
 from __future__ import annotations
 

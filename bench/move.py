@@ -109,12 +109,12 @@ class VolumeService:
     def verify_data(self, host: Host) -> None:
         """Assert that the last changes arrived on the host."""
         data = self._data_dir(host)
-        assert data.exists(), f"{self.name} was started again before its volume had moved"
+        assert data.exists(), f"{self.name} restarted before its volume had moved"
         with (self._shared / "new").open("rb") as new:
             for name, place in self._layout.changed_blocks():
                 with (data / name).open("rb") as file:
                     assert os.pread(file.fileno(), BLOCK_SIZE, place * BLOCK_SIZE) == new.read(BLOCK_SIZE), (
-                        f"{name} is not as it was"
+                        f"{name} differs after the move"
                     )
 
     def remove(self) -> None:

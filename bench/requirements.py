@@ -25,6 +25,5 @@ _PROGRAMS_BY_BENCHMARK = {
 
 
 def missing_programs(names: Iterable[str]) -> list[str]:
-    """Return the programs that these benchmarks need and that are not on the PATH."""
     needed = {program for name in names for program in _PROGRAMS_BY_BENCHMARK.get(name, _NODE_PROGRAMS)}
     return sorted(program for program in needed if shutil.which(program) is None)

@@ -56,5 +56,5 @@ def _median_costs(size: int, rounds: int) -> dict[str, float]:
 
 def _run(size: int) -> RunStats:
     run = measure(size, size * TASKS_PER_NODE)
-    print(f"{size} nodes: {run.placed:.1f} s, the manager's work {run.work:.2f} s", file=sys.stderr, flush=True)
+    print(f"{size} nodes: {run.placed:.1f} s, manager CPU {run.work:.2f} s", file=sys.stderr, flush=True)
     return run

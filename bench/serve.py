@@ -63,7 +63,7 @@ def _measure_registries(daemon: Daemon, blob: Path) -> list[BenchResult]:
 
 def _listener_pid(daemon: Daemon, port: int) -> int:
     found = re.search(r"pid=(\d+)", run(*daemon.inside("ss", "-Hltnp", f"sport = :{port}")))
-    assert found, f"nobody listens on port {port}"
+    assert found, f"nothing is listening on port {port}"
     return int(found[1])
 
 
@@ -101,7 +101,6 @@ def _measure_mutual_tls(daemon: Daemon, folder: Path, blob: Path) -> BenchResult
 
 
 def _curl_tls_options(folder: Path, port: int) -> list[str]:
-    """Return curl's options for the client certificate."""
     files = [
         "--cacert",
         str(folder / "ca.pem"),

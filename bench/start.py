@@ -82,7 +82,6 @@ def _create_start(client: ApiClient) -> str:
 
 
 def time_run_rm(client: list[str]) -> float:
-    """Return the milliseconds of a complete `run --rm IMAGE true`."""
     begin = time.perf_counter()
     subprocess.run(
         [*client, "run", "--rm", IMAGE, "true"], check=True, cwd=REPO, env=USER_ENV, stdout=subprocess.DEVNULL

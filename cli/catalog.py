@@ -40,13 +40,15 @@ _CTX = "cli.commands.context"
 COMMON, MANAGEMENT, SWARM = "Common Commands", "Management Commands", "Swarm Commands"
 
 CONTAINER = {
-    "attach": CommandEntry(f"{_C}.attach:attach", "Attach the terminal's input and output to a running container"),
+    "attach": CommandEntry(
+        f"{_C}.attach:attach", "Attach local standard input, output and error to a running container"
+    ),
     "commit": CommandEntry(f"{_C}.commit:commit", "Create a new image from a container's changes"),
-    "cp": CommandEntry(f"{_C}.cp:cp", "Copy files and folders between a container and this machine"),
+    "cp": CommandEntry(f"{_C}.cp:cp", "Copy files and directories between a container and the local filesystem"),
     "create": CommandEntry(f"{_C}.create:create", "Create a new container"),
-    "diff": CommandEntry(f"{_C}.diff:diff", "Show what changed in a container's file system"),
+    "diff": CommandEntry(f"{_C}.diff:diff", "Show changes to a container's filesystem"),
     "exec": CommandEntry(f"{_C}.exec:execute", "Run a command in a running container"),
-    "export": CommandEntry(f"{_C}.export:export", "Write a container's file system as a tar archive"),
+    "export": CommandEntry(f"{_C}.export:export", "Export a container's filesystem as a tar archive"),
     "inspect": CommandEntry(f"{_C}.inspect:inspect", "Show details of containers"),
     "kill": CommandEntry(f"{_C}.lifecycle:kill", "Kill running containers, or send them a signal"),
     "logs": CommandEntry(f"{_C}.logs:logs", "Show the logs of a container, a service or a stack"),
@@ -59,18 +61,18 @@ CONTAINER = {
     "rm": CommandEntry(f"{_C}.lifecycle:rm", "Remove containers"),
     "run": CommandEntry(f"{_C}.run:run", "Create and run a new container from an image"),
     "start": CommandEntry(f"{_C}.start:start", "Start stopped containers"),
-    "stats": CommandEntry(f"{_C}.stats:stats", "Show the containers' use of CPU, memory and network, live"),
+    "stats": CommandEntry(f"{_C}.stats:stats", "Show a live stream of container resource usage"),
     "stop": CommandEntry(f"{_C}.lifecycle:stop", "Stop running containers"),
     "top": CommandEntry(f"{_C}.top:top", "Show the running processes of a container"),
-    "unpause": CommandEntry(f"{_C}.lifecycle:unpause", "Continue paused containers"),
-    "update": CommandEntry(f"{_C}.update:update", "Change the limits of containers"),
+    "unpause": CommandEntry(f"{_C}.lifecycle:unpause", "Unpause all processes in containers"),
+    "update": CommandEntry(f"{_C}.update:update", "Update the configuration of containers"),
     "wait": CommandEntry(f"{_C}.lifecycle:wait", "Wait until containers stop, then print their exit codes"),
 }
 
 IMAGE = {
     "build": CommandEntry(f"{_I}.build:build", "Build an image from a Dockerfile"),
-    "history": CommandEntry(f"{_I}.history:history", "Show the steps that made an image"),
-    "import": CommandEntry(f"{_I}.transfer:import_", "Create an image from the tar archive of a file system"),
+    "history": CommandEntry(f"{_I}.history:history", "Show the history of an image"),
+    "import": CommandEntry(f"{_I}.transfer:import_", "Create an image from a filesystem tarball"),
     "inspect": CommandEntry(f"{_I}.inspect:inspect", "Show details of images"),
     "load": CommandEntry(f"{_I}.transfer:load", "Load images from a tar archive or standard input"),
     "ls": CommandEntry(f"{_I}.ls:ls", "List images"),
@@ -78,8 +80,8 @@ IMAGE = {
     "push": CommandEntry(f"{_I}.remote:push", "Upload an image to a registry"),
     "prune": CommandEntry(f"{_I}.prune:prune", "Remove unused images"),
     "rm": CommandEntry(f"{_I}.rm:rm", "Remove images"),
-    "save": CommandEntry(f"{_I}.transfer:save", "Write images to a tar archive"),
-    "tag": CommandEntry(f"{_I}.tag:tag", "Add a name to an image"),
+    "save": CommandEntry(f"{_I}.transfer:save", "Save images to a tar archive"),
+    "tag": CommandEntry(f"{_I}.tag:tag", "Create a tag that refers to an image"),
 }
 
 BUILDER = {
@@ -91,43 +93,43 @@ NETWORK = {
     "connect": CommandEntry(f"{_N}.connect:connect", "Connect a container to a network"),
     "create": CommandEntry(f"{_N}.create:create", "Create a network"),
     "disconnect": CommandEntry(f"{_N}.connect:disconnect", "Disconnect a container from a network"),
-    "doctor": CommandEntry(f"{_N}.doctor:doctor", "Find differences in the nodes' networks, and repair them"),
+    "doctor": CommandEntry(f"{_N}.doctor:doctor", "Diagnose and repair the network configuration of nodes"),
     "inspect": CommandEntry(f"{_N}.manage:inspect", "Show details of networks"),
     "ls": CommandEntry(f"{_N}.manage:ls", "List networks"),
     "prune": CommandEntry(f"{_N}.manage:prune", "Remove all unused networks"),
-    "rotate-keys": CommandEntry(f"{_N}.keys:rotate_keys", "Give every node a new key for encrypted networks"),
+    "rotate-keys": CommandEntry(f"{_N}.keys:rotate_keys", "Rotate every node's key for encrypted networks"),
     "rm": CommandEntry(f"{_N}.manage:rm", "Remove networks"),
 }
 
 TARGET = {
-    "add": CommandEntry(f"{_V}.target:add", "Give a place for backups a name, with its accounts"),
-    "ls": CommandEntry(f"{_V}.target:ls", "List the places that this node knows"),
-    "rm": CommandEntry(f"{_V}.target:rm", "Forget a place, its accounts and its key; the backups stay there"),
+    "add": CommandEntry(f"{_V}.target:add", "Add a backup target and its credentials"),
+    "ls": CommandEntry(f"{_V}.target:ls", "List backup targets"),
+    "rm": CommandEntry(f"{_V}.target:rm", "Remove a backup target, its credentials and its key; backups are kept"),
 }
 
 VOLUME = {
-    "backup": CommandEntry(f"{_V}.backup:backup", "Save a volume in a restic repository"),
-    "check": CommandEntry(f"{_V}.backup:check", "Check that backups are whole"),
+    "backup": CommandEntry(f"{_V}.backup:backup", "Back up a volume to a restic repository"),
+    "check": CommandEntry(f"{_V}.backup:check", "Verify the integrity of backups"),
     "create": CommandEntry(f"{_V}.manage:create", "Create a volume"),
     "inspect": CommandEntry(f"{_V}.manage:inspect", "Show details of volumes"),
     "ls": CommandEntry(f"{_V}.manage:ls", "List volumes"),
     "move": CommandEntry(f"{_V}.move:move", "Move a volume to another node, with the services that use it"),
     "prune": CommandEntry(f"{_V}.manage:prune", "Remove unused volumes"),
-    "restore": CommandEntry(f"{_V}.backup:restore", "Make a new volume from a backup"),
+    "restore": CommandEntry(f"{_V}.backup:restore", "Restore a backup to a new volume"),
     "rm": CommandEntry(f"{_V}.manage:rm", "Remove volumes"),
-    "snapshots": CommandEntry(f"{_V}.backup:snapshots", "List backups of volumes"),
-    "target": CommandEntry(TARGET, "Manage places for backups of volumes"),
+    "snapshots": CommandEntry(f"{_V}.backup:snapshots", "List volume backups"),
+    "target": CommandEntry(TARGET, "Manage backup targets"),
 }
 
 SYSTEM = {
     "df": CommandEntry(f"{_S}.df:df", "Show disk usage"),
-    "events": CommandEntry(f"{_S}.events:events", "Show events of the daemon as they happen"),
-    "info": CommandEntry(f"{_S}.info:info", "Show the state of the daemon and its machine"),
+    "events": CommandEntry(f"{_S}.events:events", "Stream real-time events from the daemon"),
+    "info": CommandEntry(f"{_S}.info:info", "Show system-wide information"),
     "prune": CommandEntry(f"{_S}.prune:prune", "Remove unused data"),
 }
 
 SERVICE = {
-    "approve": CommandEntry(f"{_SVC}.approve:approve", "Let an update go on that waits after its first tasks"),
+    "approve": CommandEntry(f"{_SVC}.approve:approve", "Approve a canary update so that the rollout continues"),
     "create": CommandEntry(f"{_SVC}.create:create", "Create a new service"),
     "history": CommandEntry(f"{_SVC}.history:history", "List the runs of a job"),
     "inspect": CommandEntry(f"{_SVC}.inspect:inspect", "Show details of services"),
@@ -135,24 +137,24 @@ SERVICE = {
     "ls": CommandEntry(f"{_SVC}.ls:ls", "List services"),
     "ps": CommandEntry(f"{_SVC}.ps:ps", "List the tasks of services"),
     "rm": CommandEntry(f"{_SVC}.rm:rm", "Remove services"),
-    "rollback": CommandEntry(f"{_SVC}.rollback:rollback", "Return a service to its previous specification"),
+    "rollback": CommandEntry(f"{_SVC}.rollback:rollback", "Roll back a service to its previous configuration"),
     "run": CommandEntry(f"{_SVC}.run:run", "Run a job now"),
-    "scale": CommandEntry(f"{_SVC}.scale:scale", "Set the number of replicas of services"),
+    "scale": CommandEntry(f"{_SVC}.scale:scale", "Scale replicated services"),
     "update": CommandEntry(f"{_SVC}.update:update", "Update a service"),
 }
 
 NODE = {
-    "demote": CommandEntry(f"{_NODE}.role:demote", "Make managers workers"),
+    "demote": CommandEntry(f"{_NODE}.role:demote", "Demote managers to workers"),
     "inspect": CommandEntry(f"{_NODE}.inspect:inspect", "Show details of nodes"),
-    "ls": CommandEntry(f"{_NODE}.ls:ls", "List the nodes of the swarm"),
-    "ok-to-stop": CommandEntry(f"{_NODE}.ok_to_stop:ok_to_stop", "Say whether a node may be stopped or rebooted now"),
-    "promote": CommandEntry(f"{_NODE}.role:promote", "Make workers managers"),
-    "ps": CommandEntry(f"{_NODE}.ps:ps", "List the tasks on nodes, this one by default"),
-    "rebalance": CommandEntry(
-        f"{_NODE}.rebalance:rebalance", "Move running tasks to nodes that have joined or come back"
+    "ls": CommandEntry(f"{_NODE}.ls:ls", "List nodes in the swarm"),
+    "ok-to-stop": CommandEntry(
+        f"{_NODE}.ok_to_stop:ok_to_stop", "Check whether a node can safely be stopped or rebooted"
     ),
+    "promote": CommandEntry(f"{_NODE}.role:promote", "Promote workers to managers"),
+    "ps": CommandEntry(f"{_NODE}.ps:ps", "List tasks running on nodes, defaults to the current node"),
+    "rebalance": CommandEntry(f"{_NODE}.rebalance:rebalance", "Move running tasks to new or recovered nodes"),
     "rm": CommandEntry(f"{_NODE}.rm:rm", "Remove nodes from the swarm"),
-    "stats": CommandEntry(f"{_NODE}.stats:stats", "Show how full the nodes are: CPUs, memory and disk"),
+    "stats": CommandEntry(f"{_NODE}.stats:stats", "Show the CPU, memory and disk usage of nodes"),
     "update": CommandEntry(f"{_NODE}.role:update", "Update a node"),
 }
 
@@ -172,66 +174,69 @@ CONFIG = {
 
 SWARM_TABLE = {
     "ca": CommandEntry(f"{_W}.ca:ca", "Show and rotate the root CA"),
-    "init": CommandEntry(f"{_W}.member:init", "Make this node the first of a swarm"),
-    "join": CommandEntry(f"{_W}.member:join", "Join a swarm as a node or manager"),
-    "join-token": CommandEntry(f"{_W}.keys:join_token", "Show and rotate the tokens by which nodes join"),
+    "init": CommandEntry(f"{_W}.member:init", "Initialize a swarm"),
+    "join": CommandEntry(f"{_W}.member:join", "Join a swarm as a worker or manager"),
+    "join-token": CommandEntry(f"{_W}.keys:join_token", "Show and rotate join tokens"),
     "leave": CommandEntry(f"{_W}.member:leave", "Leave the swarm"),
     "unlock": CommandEntry(f"{_W}.keys:unlock", "Unlock a locked manager"),
-    "rotate-key": CommandEntry(f"{_W}.keys:rotate_key", "Seal the cluster's secrets by a new key"),
+    "rotate-key": CommandEntry(f"{_W}.keys:rotate_key", "Rotate the key that encrypts the cluster's secrets"),
     "unlock-key": CommandEntry(f"{_W}.keys:unlock_key", "Show and rotate the unlock key"),
     "update": CommandEntry(f"{_W}.member:update", "Update the swarm"),
 }
 
 CLUSTER = {
-    "backup": CommandEntry("cli.commands.cluster.backup:backup", "Write the cluster's state and keys to a file"),
+    "backup": CommandEntry("cli.commands.cluster.backup:backup", "Back up the cluster's state and keys to a file"),
     "restore": CommandEntry(
         "cli.commands.cluster.backup:restore", "Restore a cluster from a backup, with this node as its manager"
     ),
     "forget": CommandEntry(
-        "cli.commands.cluster.forget:forget", "Forget what an older version cannot read, before it is installed"
+        "cli.commands.cluster.forget:forget",
+        "Prepare for a downgrade by removing state that older versions cannot read",
     ),
-    "verify": CommandEntry("cli.commands.cluster.verify:verify", "Check a backup, and show what is in it"),
+    "verify": CommandEntry("cli.commands.cluster.verify:verify", "Verify a backup and show its contents"),
     "migrate": CommandEntry(
-        "cli.commands.cluster.migrate:migrate", "Move the cluster's state to etcd, or back to its managers"
+        "cli.commands.cluster.migrate:migrate", "Migrate the cluster's state to etcd, or back to the managers"
     ),
 }
 
 _REG = "cli.commands.registry"
 REGISTRY = {
-    "accounts": CommandEntry(f"{_REG}.accounts:accounts", "List the cluster's accounts for registries"),
+    "accounts": CommandEntry(f"{_REG}.accounts:accounts", "List the cluster's registry credentials"),
     "df": CommandEntry(f"{_REG}.space:df", "Show the registry's disk usage on each node"),
-    "gc": CommandEntry(f"{_REG}.space:gc", "Remove blobs that no manifest names"),
-    "login": CommandEntry(f"{_REG}.accounts:login", "Let all nodes pull services' images by an account"),
-    "logout": CommandEntry(f"{_REG}.accounts:logout", "Remove the cluster's account for a registry"),
+    "gc": CommandEntry(f"{_REG}.space:gc", "Remove unreferenced blobs"),
+    "login": CommandEntry(
+        f"{_REG}.accounts:login", "Store registry credentials that all nodes use to pull service images"
+    ),
+    "logout": CommandEntry(f"{_REG}.accounts:logout", "Remove the cluster's credentials for a registry"),
     "ls": CommandEntry(f"{_REG}.content:ls", "List repositories"),
     "rm": CommandEntry(f"{_REG}.content:rm", "Remove tags and manifests"),
     "tags": CommandEntry(f"{_REG}.content:tags", "List the tags of a repository"),
-    "update": CommandEntry(f"{_REG}.space:update", "Set how many copies are kept"),
+    "update": CommandEntry(f"{_REG}.space:update", "Set the registry's replication factor"),
 }
 
 STACK = {
     "config": CommandEntry(f"{_STACK}.deploy:config", "Show a compose file after merging and interpolation"),
     "deploy": CommandEntry(f"{_STACK}.deploy:deploy", "Deploy a stack from a compose file, or update it"),
     "diff": CommandEntry(f"{_STACK}.revisions:diff", "Compare two revisions of a stack"),
-    "follow": CommandEntry(f"{_STACK}.follow:follow", "Deploy a stack from a git repository, and each new commit"),
+    "follow": CommandEntry(f"{_STACK}.follow:follow", "Continuously deploy a stack from a git repository (GitOps)"),
     "history": CommandEntry(f"{_STACK}.revisions:history", "List the revisions of a stack"),
     "logs": CommandEntry(f"{_STACK}.logs:logs", "Show the logs of all services of a stack"),
     "ls": CommandEntry(f"{_STACK}.manage:ls", "List stacks"),
     "ps": CommandEntry(f"{_STACK}.manage:ps", "List the tasks of a stack"),
     "rm": CommandEntry(f"{_STACK}.manage:rm", "Remove stacks"),
-    "rollback": CommandEntry(f"{_STACK}.revisions:rollback", "Put a stack back to an earlier revision"),
+    "rollback": CommandEntry(f"{_STACK}.revisions:rollback", "Roll back a stack to an earlier revision"),
     "services": CommandEntry(f"{_STACK}.manage:services", "List the services of a stack"),
 }
 
 CONTEXT = {
     "create": CommandEntry(f"{_CTX}:create", "Create a context"),
-    "import": CommandEntry(f"{_CTX}:import_", "Create a context from a file that a user was given"),
+    "import": CommandEntry(f"{_CTX}:import_", "Import a context from a user's context file"),
     "inspect": CommandEntry(f"{_CTX}:inspect", "Show details of contexts"),
     "ls": CommandEntry(f"{_CTX}:ls", "List contexts"),
     "rm": CommandEntry(f"{_CTX}:rm", "Remove contexts"),
-    "show": CommandEntry(f"{_CTX}:show", "Print the name of the context in use"),
+    "show": CommandEntry(f"{_CTX}:show", "Print the name of the current context"),
     "update": CommandEntry(f"{_CTX}:update", "Update a context"),
-    "use": CommandEntry(f"{_CTX}:use", "Set the context in use"),
+    "use": CommandEntry(f"{_CTX}:use", "Set the current context"),
 }
 
 _USER = "cli.commands.user"
@@ -239,28 +244,26 @@ USER = {
     "create": CommandEntry(f"{_USER}:create", "Create a user, with a context or a token"),
     "inspect": CommandEntry(f"{_USER}:inspect", "Show details of users"),
     "ls": CommandEntry(f"{_USER}:ls", "List users"),
-    "renew": CommandEntry(f"{_USER}:renew", "Give a user a new context or token, and end the one before"),
+    "renew": CommandEntry(f"{_USER}:renew", "Issue a new context or token for a user and revoke the old one"),
     "rm": CommandEntry(f"{_USER}:rm", "Remove users"),
-    "tokens": CommandEntry(f"{_USER}:tokens", "List, add and revoke what a user signs in by"),
+    "tokens": CommandEntry(f"{_USER}:tokens", "List, add and revoke a user's credentials"),
     "update": CommandEntry(f"{_USER}:update", "Change a user's role or stacks"),
 }
 
 _NOTIFY = "cli.commands.notify"
 NOTIFY = {
-    "add": CommandEntry(f"{_NOTIFY}:add", "Send messages to a webhook, a chat or people by mail"),
-    "ls": CommandEntry(f"{_NOTIFY}:ls", "List who is told, and whether messages arrive"),
-    "rm": CommandEntry(f"{_NOTIFY}:rm", "Send no more messages there"),
-    "test": CommandEntry(f"{_NOTIFY}:test", "Send a message now, and show what the server answers"),
+    "add": CommandEntry(f"{_NOTIFY}:add", "Add a webhook, chat or email notification receiver"),
+    "ls": CommandEntry(f"{_NOTIFY}:ls", "List notification receivers and their delivery status"),
+    "rm": CommandEntry(f"{_NOTIFY}:rm", "Remove notification receivers"),
+    "test": CommandEntry(f"{_NOTIFY}:test", "Send a test notification and show the server's response"),
 }
 
 
 WEB = {
-    "ls": CommandEntry("cli.commands.web:ls", "List web addresses, where they lead, and what is wrong with them"),
-    "trust": CommandEntry(
-        "cli.commands.trust:trust", "Let browsers here trust the certificates of names below localhost"
-    ),
-    "renew": CommandEntry("cli.commands.web:renew", "Get a new certificate for an address now"),
-    "update": CommandEntry("cli.commands.web:update", "Set who certifies addresses, and which proxies are trusted"),
+    "ls": CommandEntry("cli.commands.web:ls", "List routes with their services and status"),
+    "trust": CommandEntry("cli.commands.trust:trust", "Make local browsers trust the certificates for *.localhost"),
+    "renew": CommandEntry("cli.commands.web:renew", "Renew a hostname's certificate now"),
+    "update": CommandEntry("cli.commands.web:update", "Configure the certificate authority and trusted proxies"),
 }
 
 
@@ -276,10 +279,10 @@ def _top_level_entries(
 
 
 ROOT = {
-    "up": CommandEntry(f"{_STACK}.up:up", "Build and deploy the compose file here, and follow its logs", COMMON),
+    "up": CommandEntry(f"{_STACK}.up:up", "Build and deploy a compose project, and follow its logs", COMMON),
     "plan": CommandEntry(f"{_STACK}.up:plan", "Show what `shoal up` would change", COMMON),
-    "down": CommandEntry(f"{_STACK}.up:down", "Take down what `shoal up` deployed", COMMON),
-    "watch": CommandEntry(f"{_STACK}.watch:watch", "Bring changed files into the tasks that run", COMMON),
+    "down": CommandEntry(f"{_STACK}.up:down", "Stop and remove what `shoal up` deployed", COMMON),
+    "watch": CommandEntry(f"{_STACK}.watch:watch", "Watch files and sync changes to running tasks", COMMON),
     "run": CONTAINER["run"].in_section(COMMON),
     "exec": CONTAINER["exec"].in_section(COMMON),
     "ps": CONTAINER["ls"].in_section(COMMON),
@@ -287,17 +290,15 @@ ROOT = {
     "pull": IMAGE["pull"].in_section(COMMON),
     "push": IMAGE["push"].in_section(COMMON),
     "images": IMAGE["ls"].in_section(COMMON),
-    "login": CommandEntry("cli.commands.login:login", "Log in to a registry, or to a cluster by its provider", COMMON),
+    "login": CommandEntry(
+        "cli.commands.login:login", "Log in to a registry, or to a cluster with single sign-on", COMMON
+    ),
     "logout": CommandEntry("cli.commands.login:logout", "Log out from a registry", COMMON),
     "search": CommandEntry(f"{_I}.remote:search", "Search a registry for images", COMMON),
-    "version": CommandEntry(f"{_S}.version:version", "Show the versions of client and daemon", COMMON),
+    "version": CommandEntry(f"{_S}.version:version", "Show client and daemon version information", COMMON),
     "info": SYSTEM["info"].in_section(COMMON),
-    "doctor": CommandEntry(
-        f"{_S}.doctor:doctor", "Find what is wrong with the cluster and its nodes, and repair it", COMMON
-    ),
-    "dashboard": CommandEntry(
-        "cli.commands.dashboard:dashboard", "Show the cluster in the browser, and change it there", COMMON
-    ),
+    "doctor": CommandEntry(f"{_S}.doctor:doctor", "Diagnose and repair problems in the cluster and its nodes", COMMON),
+    "dashboard": CommandEntry("cli.commands.dashboard:dashboard", "Open the web dashboard", COMMON),
     "builder": CommandEntry(BUILDER, "Manage the image builder", MANAGEMENT),
     "container": CommandEntry(
         _with_aliases(CONTAINER, list="ls", ps="ls", remove="rm"), "Manage containers", MANAGEMENT
@@ -307,31 +308,29 @@ ROOT = {
     "network": CommandEntry(_with_aliases(NETWORK, list="ls", remove="rm"), "Manage networks", MANAGEMENT),
     "system": CommandEntry(SYSTEM, "Manage the daemon", MANAGEMENT),
     "volume": CommandEntry(_with_aliases(VOLUME, list="ls", remove="rm"), "Manage volumes", MANAGEMENT),
-    "cluster": CommandEntry(CLUSTER, "Manage the cluster's state: its place and its backups", SWARM),
+    "cluster": CommandEntry(CLUSTER, "Back up, restore and migrate the cluster's state", SWARM),
     "config": CommandEntry(_with_aliases(CONFIG, list="ls", remove="rm"), "Manage configs", SWARM),
     "node": CommandEntry(_with_aliases(NODE, list="ls", remove="rm"), "Manage nodes", SWARM),
     "notify": CommandEntry(
-        _with_aliases(NOTIFY, list="ls", remove="rm"), "Tell people and programs what fails and what heals", SWARM
+        _with_aliases(NOTIFY, list="ls", remove="rm"), "Manage notifications about failures and recoveries", SWARM
     ),
     "registry": CommandEntry(
         _with_aliases(REGISTRY, list="ls", remove="rm"),
-        "Manage the cluster's own registry, and accounts for others",
+        "Manage the built-in registry and credentials for external registries",
         SWARM,
     ),
     "secret": CommandEntry(_with_aliases(SECRET, list="ls", remove="rm"), "Manage secrets", SWARM),
     "service": CommandEntry(_with_aliases(SERVICE, list="ls", remove="rm"), "Manage services", SWARM),
     "stack": CommandEntry(_with_aliases(STACK, list="ls", remove="rm", up="deploy", down="rm"), "Manage stacks", SWARM),
     "swarm": CommandEntry(SWARM_TABLE, "Manage the swarm", SWARM),
-    "user": CommandEntry(
-        _with_aliases(USER, list="ls", remove="rm"), "Manage who may use the cluster over the network", SWARM
-    ),
-    "web": CommandEntry(_with_aliases(WEB, list="ls"), "Manage the web addresses of services", SWARM),
+    "user": CommandEntry(_with_aliases(USER, list="ls", remove="rm"), "Manage users and remote access", SWARM),
+    "web": CommandEntry(_with_aliases(WEB, list="ls"), "Manage HTTP routes and certificates", SWARM),
     **_top_level_entries(CONTAINER, "attach commit cp create diff export kill logs pause port rename restart rm start"),
     **_top_level_entries(CONTAINER, "stats stop top unpause update wait"),
     **_top_level_entries(IMAGE, "history import load save tag"),
     "rmi": IMAGE["rm"],
     "events": SYSTEM["events"],
-    "inspect": CommandEntry(f"{_S}.inspect:inspect", "Show details of an object of any kind"),
+    "inspect": CommandEntry(f"{_S}.inspect:inspect", "Show details of any object"),
     "who-uses": CommandEntry(f"{_S}.uses:who_uses", "Show what uses a secret, config, network, volume, image or port"),
-    "completion": CommandEntry("cli.commands.completion:completion", "Write the shell's completion script"),
+    "completion": CommandEntry("cli.commands.completion:completion", "Generate a shell completion script"),
 }

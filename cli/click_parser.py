@@ -135,8 +135,6 @@ def _to_click_type(kind: Any) -> Any:
 
 
 class _ClickValueType(click.ParamType):  # type: ignore[type-arg]
-    """Adapts a ValueType to click."""
-
     def __init__(self, kind: Any) -> None:
         self.name, self._read = kind.name, kind.read
 
@@ -183,7 +181,7 @@ def _format_usage_error(error: click.UsageError, args: list[str]) -> str:
         return error.format_message()
     name, command = error.option_name, error.ctx.command
     if isinstance(command, LazyGroup) and (owner := suggest.command_for_misplaced_option(name, args)):
-        return f"{name} is an option of `shoal {owner}`: write it behind that"
+        return f"{name} is an option of `shoal {owner}`: put it after the command name"
     options = [option for parameter in command.get_params(error.ctx) for option in parameter.opts]
     closest = suggest.closest_option(name, options)
     return f"{error.ctx.command_path} has no option {name}" + (f". Did you mean {closest}?" if closest else "")

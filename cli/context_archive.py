@@ -13,7 +13,7 @@ from cli.api.errors import CliError
 TLS_FILE_NAMES = {"ca": "ca.pem", "cert": "cert.pem", "key": "key.pem"}
 _META_FILE, _TLS_DIR = "meta.json", "tls/docker/"
 _MAX_MEMBER_SIZE = 1 << 20  # bytes
-_INVALID_ARCHIVE_MESSAGE = "this is no context: `shoal user create` and `docker context export` write them"
+_INVALID_ARCHIVE_MESSAGE = "not a context archive: expected a file from `shoal user create` or `docker context export`"
 
 
 def pack_context(
@@ -45,7 +45,7 @@ def unpack_context(data: bytes) -> tuple[dict[str, Any], dict[str, bytes]]:
     except (KeyError, TypeError, AttributeError, ValueError):
         raise CliError(_INVALID_ARCHIVE_MESSAGE) from None
     if not isinstance(docker.get("Host"), str):
-        raise CliError("this context has no address of a daemon")
+        raise CliError("invalid context archive: it has no daemon address")
     return docker, {key: members[_TLS_DIR + file] for key, file in TLS_FILE_NAMES.items() if _TLS_DIR + file in members}
 
 

@@ -37,7 +37,8 @@ def check_name(name: str) -> None:
         raise CliError('"default" is a reserved context name')
     if not _is_valid_name(name):
         raise CliError(
-            f"context name {name!r} is invalid: letters, digits and _.+- after a letter or digit, two at least"
+            f"context name {name!r} is invalid: it must have at least 2 characters, start with a letter or digit, "
+            "and contain only letters, digits and _.+-"
         )
 
 
@@ -60,7 +61,6 @@ def set_current_context(name: str) -> None:
 
 
 def list_contexts() -> list[str]:
-    """Return the sorted names of all stored contexts."""
     try:
         files = os.listdir(os.path.join(config_dir(), "contexts"))
     except FileNotFoundError:
@@ -72,7 +72,7 @@ def load(name: str) -> dict[str, Any]:
     """Load a context. Raises CliError if it does not exist."""
     context = _read_json(_context_path(name)) if _is_valid_name(name) else None
     if context is None:
-        raise CliError(f'context "{name}" does not exist: `shoal context ls` shows those that do')
+        raise CliError(f'context "{name}" does not exist: run `shoal context ls` to list contexts')
     return context
 
 
@@ -121,7 +121,7 @@ def _read_json(path: str) -> dict[str, Any] | None:
     except (OSError, ValueError) as error:
         raise CliError(f"cannot read {path}: {error}") from None
     if not isinstance(content, dict):
-        raise CliError(f"cannot read {path}: a JSON object is needed")
+        raise CliError(f"cannot read {path}: expected a JSON object")
     return content
 
 

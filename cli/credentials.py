@@ -33,7 +33,7 @@ class CredentialStore:
         except FileNotFoundError:
             return {}
         except (OSError, ValueError) as error:
-            raise CliError(f"{self._path} cannot be read: {error}") from None
+            raise CliError(f"cannot read {self._path}: {error}") from None
         return config
 
     def get(self, server: str) -> RegistryAuth:
@@ -161,7 +161,7 @@ def _run_helper(helper: str, verb: str, text: str) -> str:
     try:
         result = subprocess.run([program, verb], input=text, capture_output=True, text=True, check=False)
     except OSError as error:
-        raise CliError(f"the credential helper {program} cannot be run: {error.strerror}") from None
+        raise CliError(f"cannot run credential helper {program}: {error.strerror}") from None
     if result.returncode and "credentials not found" not in result.stdout:
         raise CliError(f"{program} {verb} failed: {(result.stdout or result.stderr).strip()}")
     return "" if result.returncode else result.stdout

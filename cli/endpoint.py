@@ -67,7 +67,7 @@ class ConnectionOptions:
 def resolve_endpoint(options: ConnectionOptions, env: Mapping[str, str] = os.environ) -> Endpoint:
     """Return the selected daemon's endpoint. Raises CliError for conflicting options, an unknown context or an invalid address."""
     if options.host and options.context:
-        raise CliError("conflicting options: give either -H or --context, not both")
+        raise CliError("conflicting options: specify either -H or --context, not both")
     host = options.host or ("" if options.context else env.get("SHOAL_HOST") or env.get("DOCKER_HOST") or "")
     name = context_name(options.context, host, env)
     if name == contexts.DEFAULT_CONTEXT:
@@ -92,7 +92,7 @@ def parse_daemon_address(host: str, tls: TlsConfig | None = None) -> Endpoint:
     if scheme == "unix":
         return Endpoint(f"unix://{rest}", path=rest or "/run/shoal/shoal.sock")
     if scheme not in ("tcp", "http", "https"):
-        raise CliError(f"invalid address {host!r}: it starts with unix:// or tcp://")
+        raise CliError(f"invalid address {host!r}: must start with unix:// or tcp://")
     if scheme == "https" and tls is None:
         tls = TlsConfig()
     name, port = _split_host_port(rest.rstrip("/"), TLS_PORT if tls else PLAIN_PORT)
@@ -104,7 +104,7 @@ def _split_host_port(address: str, default: int) -> tuple[str, int]:
     if not colon or port.endswith("]"):
         name, port = address, str(default)
     if not port.isdigit() or int(port) > 65535:
-        raise CliError(f"invalid address {address!r}: {port!r} is no port")
+        raise CliError(f"invalid address {address!r}: {port!r} is not a valid port")
     return name.strip("[]") or "127.0.0.1", int(port)
 
 

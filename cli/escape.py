@@ -24,7 +24,6 @@ def escape_multiline(text: str) -> str:
 
 
 def print_escaped(lines: Iterable[str]) -> None:
-    """Print each line with its control characters escaped."""
     for line in lines:
         print(escape_controls(line))
 

@@ -20,14 +20,14 @@ if TYPE_CHECKING:
 
 
 @command(interspersed=False)
-@option("--config", metavar="FOLDER", help="Folder of this client's configuration (default ~/.shoal)")
+@option("--config", metavar="DIRECTORY", help="Location of client config files (default ~/.shoal)")
 @option("-c", "--context", default="", help="Context to use (see `shoal context ls`)")
 @option("-D", "--debug", is_flag=True, help="Show the traceback of an internal error")
-@option("-H", "--host", default="", help="Daemon to talk to: unix:///path or tcp://address:port")
+@option("-H", "--host", default="", help="Daemon to connect to: unix:///path or tcp://address:port")
 @option("--tls", is_flag=True, help="Use TLS; implied by --tlsverify")
 @option("--tlscacert", default="", metavar="FILE", help="Trust certificates signed by this CA only")
-@option("--tlscert", default="", metavar="FILE", help="This client's certificate")
-@option("--tlskey", default="", metavar="FILE", help="This client's private key")
+@option("--tlscert", default="", metavar="FILE", help="Path to the TLS client certificate")
+@option("--tlskey", default="", metavar="FILE", help="Path to the TLS client key")
 @option("--tlsverify", is_flag=True, help="Use TLS and verify the daemon")
 @option("-v", "--version", is_flag=True, help="Show the version")
 def options(
@@ -42,7 +42,7 @@ def options(
     tlsverify: bool,
     version: bool,
 ) -> Session:
-    """Containers, and clusters of them."""
+    """Run containers on one machine or across a cluster."""
     if config:
         os.environ["SHOAL_CONFIG"] = config
     return Session(ConnectionOptions(host, context, tls, tlsverify, tlscacert, tlscert, tlskey), debug)
@@ -130,4 +130,4 @@ def _handle_broken_pipe() -> int:
 
 
 def _report_internal_error(kind: type[BaseException], error: BaseException, _: TracebackType | None) -> None:
-    sys.stderr.write(f"shoal: internal error: {kind.__name__}: {error}. Run again with --debug to see where\n")
+    sys.stderr.write(f"shoal: internal error: {kind.__name__}: {error}. Run again with --debug for a traceback\n")

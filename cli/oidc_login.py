@@ -27,8 +27,8 @@ from common.identity.csr import generate_key_and_csr
 
 SIGN_IN_PATH = "/shoal/v1/sign-in"
 SIGN_IN_TIMEOUT = 300.0  # seconds
-_SUCCESS_PAGE = "You are signed in to the cluster. Close this window, and go on at the command line."
-_FAILURE_PAGE = "The sign-in did not work. The command line says why."
+_SUCCESS_PAGE = "You are signed in to the cluster. You can close this window and return to the terminal."
+_FAILURE_PAGE = "Sign-in failed. See the terminal for details."
 
 
 def sign_in(server: str, options: ConnectionOptions) -> None:
@@ -39,14 +39,17 @@ def sign_in(server: str, options: ConnectionOptions) -> None:
     client = Client(endpoint)
     with _CallbackServer() as listener:
         verifier, nonce = secrets.token_urlsafe(48), secrets.token_urlsafe()
-        echo(f"Sign in at\n\n    {(url := _authorization_url(client, listener, verifier, nonce))}\n", err=True)
+        echo(
+            f"Open this URL to sign in:\n\n    {(url := _authorization_url(client, listener, verifier, nonce))}\n",
+            err=True,
+        )
         open_browser(url)
         code = listener.wait_for_code()
         key, csr = generate_key_and_csr()
         body = {"code": code, "verifier": verifier, "nonce": nonce, "redirect": listener.redirect_uri, "csr": csr}
         response = client.post(SIGN_IN_PATH, body)
     _save_context(name, endpoint, ca_file, key, response)
-    print(f"Signed in as {escape_controls(response['name'])}. Use the cluster by `shoal --context {name}`")
+    print(f"Signed in as {escape_controls(response['name'])}. Use `shoal --context {name}` to access the cluster.")
 
 
 def _existing_ca_file(name: str, server: str) -> str:
@@ -57,7 +60,7 @@ def _existing_ca_file(name: str, server: str) -> str:
     docker = contexts.load(name)["Endpoints"]["docker"]
     if docker["Host"] != parse_daemon_address(server).url:
         raise CliError(
-            f'context "{name}" is for {docker["Host"]}: choose another name by `shoal --context NAME login {server}`'
+            f'context "{name}" already points to {docker["Host"]}: choose another name with `shoal --context NAME login {server}`'
         )
     return str((docker.get("TLS") or {}).get("ca", ""))
 
@@ -72,7 +75,7 @@ def _authorization_url(client: Client, listener: _CallbackServer, verifier: str,
         base_url = ""
     if not base_url:
         raise CliError(
-            "this cluster has no provider to sign in by (shoald --oidc-issuer): ask for a context or a token"
+            "single sign-on is not configured on this cluster (shoald --oidc-issuer): request a context or token from an administrator"
         )
     challenge = urlsafe_b64encode(hashlib.sha256(verifier.encode()).digest()).decode().rstrip("=")
     params = {"redirect_uri": listener.redirect_uri, "state": listener.state, "nonce": nonce}
@@ -106,10 +109,10 @@ class _CallbackServer(HTTPServer):
         while not (self.code or self.failure):
             self.timeout = deadline - time.monotonic()
             if self.timeout <= 0:
-                raise CliError("nobody signed in within five minutes: try again")
+                raise CliError("sign-in timed out after 5 minutes: try again")
             self.handle_request()
         if self.failure:
-            raise CliError(f"the provider refuses: {escape_controls(self.failure)}")
+            raise CliError(f"the identity provider rejected the sign-in: {escape_controls(self.failure)}")
         return self.code
 
 
@@ -124,7 +127,7 @@ class _CallbackHandler(BaseHTTPRequestHandler):
             return
         self.server.code = params.get("code", "")
         if not self.server.code:
-            self.server.failure = params.get("error_description") or params.get("error") or "it gives no reason"
+            self.server.failure = params.get("error_description") or params.get("error") or "no reason given"
         text = (_SUCCESS_PAGE if self.server.code else _FAILURE_PAGE).encode()
         self.send_response(200)
         for name, value in (

@@ -40,7 +40,6 @@ def options_fingerprint(options: Mapping[str, str]) -> str:
 
 
 def check_name(kind: str, name: str) -> str:
-    """Return `name` if it is valid. Raises InvalidArgument."""
     if not _NAME.fullmatch(name) or len(name) > 255:
         raise InvalidArgument(
             f"Invalid {kind} name {name!r}: only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, at most 255 characters",

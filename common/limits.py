@@ -47,9 +47,9 @@ def parse_limits(overrides: Mapping[str, int]) -> Limits:
     """Return the default limits with the setting's overrides applied. Raises InvalidArgument."""
     for name, value in overrides.items():
         if name not in _SETTING_NAMES.values():
-            raise InvalidArgument(f"unknown limit {name!r}: known are {', '.join(_SETTING_NAMES.values())}")
+            raise InvalidArgument(f"unknown limit {name!r}: supported limits are {', '.join(_SETTING_NAMES.values())}")
         if value < 1:
-            raise InvalidArgument(f"invalid limit {name}={value}: use a number from 1 on")
+            raise InvalidArgument(f"invalid limit {name}={value}: must be at least 1")
     return Limits(**{field: overrides[name] for field, name in _SETTING_NAMES.items() if name in overrides})
 
 
@@ -65,22 +65,22 @@ def current_limits() -> Limits:
 
 def range_violation(number: int, allowed: range) -> str:
     """Return an error message if `number` is not in `allowed`, otherwise an empty string."""
-    return "" if number in allowed else f"{number} is no number from {allowed[0]} to {allowed[-1]}"
+    return "" if number in allowed else f"{number} is out of range ({allowed[0]} to {allowed[-1]})"
 
 
 def check_limit(name: str, value: int, description: str, *, times: int = 1) -> None:
-    """Raise InvalidArgument if `value` exceeds the limit `name` multiplied by `times`. `description` starts the message."""
+    """Raise InvalidArgument if `value` exceeds the limit `name` times `multiplier`. `description` starts the message."""
     limit = getattr(_current, name) * times
     if value > limit:
         raise InvalidArgument(
-            f"{description}, and the limit is {limit}: ask for less, "
-            f"or raise it by the daemon's setting --limits {_SETTING_NAMES[name]}=NUMBER"
+            f"{description}, but the limit is {limit}: reduce it, or raise the limit with the daemon option "
+            f"--limits {_SETTING_NAMES[name]}=NUMBER"
         )
 
 
 def check_labels(labels: Mapping[str, str]) -> None:
     size = sum(len(name) + len(value) for name, value in labels.items())
-    check_limit("labels", size, f"the labels have {size} characters")
+    check_limit("labels", size, f"the labels total {size} characters")
 
 
 def check_environment(variables: Iterable[str]) -> None:

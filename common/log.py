@@ -30,9 +30,7 @@ def _mask_event(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDi
 
 
 def _should_log(record: logging.LogRecord) -> bool:
-    """Filter out aiohttp's errors about requests that finish just as shutdown times out, and about malformed HTTP, which any
-    client can send.
-    """
+    """Drop aiohttp's errors about malformed HTTP, which any client can send, and requests that finish as shutdown times out."""
     from aiohttp.http_exceptions import HttpProcessingError
     from aiohttp.web import RequestPayloadError
 

@@ -10,7 +10,7 @@ from typing import Any
 _USERINFO = re.compile(
     r"""(?<=://)(?:
     [^/\s]*
-    | [^/\s:@[]+:(?!\d+\b)[^@\n]*  # a password with a slash or a space is wrong, and no less a secret: what follows the name is no port
+    | [^/\s:@[]+:(?!\d+\b)[^@\n]*  # a password with a slash or space is invalid but still secret; the lookahead excludes ports
     )@""",
     re.VERBOSE,
 )
@@ -25,7 +25,6 @@ def mask_credentials(text: str) -> str:
 
 
 def mask_nested(value: Any) -> Any:
-    """Mask credentials in all strings of nested lists and maps."""
     match value:
         case str():
             return mask_credentials(value)

@@ -34,7 +34,7 @@ def group_id(name: str) -> int | None:
         if name == DEFAULT_GROUP:
             return None
     raise InvalidArgument(
-        f"group {name!r} does not exist on this machine: create it with `groupadd {name}`, or choose another --group"
+        f"group {name!r} does not exist: create it with `groupadd {name}`, or choose another with --group"
     )
 
 

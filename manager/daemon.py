@@ -63,7 +63,7 @@ async def run(settings: Settings, start: ManagerStart, updates: IdentityUpdates)
     identity = start.identity
     set_log_node(identity.node_id)
     tls = Tls(identity) if identity.cluster_id else None
-    assert identity.keys is not None, "a locked node runs no manager"
+    assert identity.keys is not None, "a manager cannot run on a locked node"
     vault = Vault(identity.keys.cluster, identity.keys.others)
     async with asyncio.TaskGroup() as group:
         updater = group.create_task(_apply_identity_updates(tls, vault, updates), name="identity")
@@ -108,26 +108,26 @@ async def _serve(effective: Settings, settings: Settings, start: ManagerStart, t
         metrics = MetricsEndpoint(store, backend.group, dispatcher, driver, histograms, backend.numbers, backend.counts)
         backup = ClusterBackupEndpoints(store, vault, settings, identity.node_id)
         group = await stack.enter_async_context(asyncio.TaskGroup())
-        group.create_task(run_periodic_gc(), name="garbage")
-        group.create_task(store.wait_for_migration(), name="moved")
-        group.create_task(_sync_snapshot_policy(store, backend.pace), name="pace of snapshots")
-        group.create_task(_compact_removed_kinds(store, backend.forget), name="kinds that are gone")
+        group.create_task(run_periodic_gc(), name="gc")
+        group.create_task(store.wait_for_migration(), name="migration")
+        group.create_task(_sync_snapshot_policy(store, backend.pace), name="snapshot policy")
+        group.create_task(_compact_removed_kinds(store, backend.forget), name="log compaction")
         group.create_task(dispatcher.run(), name="dispatcher")
         group.create_task(driver.run(), name="driver")
         group.create_task(
             MembershipController(store, backend.group, settings.replace_managers_after).run(), name="members"
         )
         daemon = LocalDaemonClient(settings.socket)
-        group.create_task(GitOpsController(context, daemon.fetch_project).run(), name="repositories")
-        group.create_task(CredentialRefresher(context, daemon.log_in).run(), name="accounts for registries")
-        group.create_task(Notifier(context).run(), name="messages")
+        group.create_task(GitOpsController(context, daemon.fetch_project).run(), name="gitops")
+        group.create_task(CredentialRefresher(context, daemon.log_in).run(), name="registry credentials")
+        group.create_task(Notifier(context).run(), name="notifications")
         group.create_task(CertificateController(context).run(), name="certificates")
         group.create_task(Autoscaler(store, dispatcher.query_loads).run(), name="autoscaling")
         if tls is None:
             group.create_task(_bootstrap(store, identity.node_id, settings.cluster_pools), name="bootstrap")
         else:
             group.create_task(
-                _detect_missed_migration(settings, store, backend.group, identity, tls), name="store's place"
+                _detect_missed_migration(settings, store, backend.group, identity, tls), name="store location"
             )
             tls_routes = tls_port_routes(backend, context, migration, metrics, tickets)
             peer_app = create_peer_app(tls_routes, context, identity.cluster_id)
@@ -185,7 +185,7 @@ def _check_store_ownership(store: StateStore, node_id: str) -> None:
     try:
         check_cluster_membership(store.view(), node_id)
     except Conflict as error:  # stay standalone until this node joins that cluster
-        log.warning("this node keeps its state locally", reason=error.message)
+        log.warning("store belongs to another cluster, using local state", reason=error.message)
         raise StoreRedirect(StoreLocation("raft")) from None
 
 
@@ -196,7 +196,6 @@ async def _bootstrap(store: StateStore, node_id: str, pools: Sequence[str]) -> N
 
 @asynccontextmanager
 async def _connect_to_managers(group: ConsensusGroup, local_id: str, tls: Tls) -> AsyncIterator[ConnectedManagers]:
-    """Open a client for the other managers, at the addresses that the group reports."""
 
     def leader() -> str | None:
         return next(("" if m.id == local_id else m.address or None for m in group.members() if m.leader), None)
@@ -225,7 +224,7 @@ async def _detect_missed_migration(
 
 
 async def _apply_identity_updates(tls: Tls | None, vault: Vault, updates: IdentityUpdates) -> None:
-    """Apply identity updates: reload the TLS certificates for new connections, and add new cluster keys to the vault."""
+    """Reload the TLS certificates for new connections, and add new cluster keys to the vault."""
     async for identity in updates():
         if tls is not None:
             tls.reload(identity)

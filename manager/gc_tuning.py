@@ -16,7 +16,7 @@ GC_THRESHOLDS = (
     20,
     1 << 30,
 )
-MIN_FULL_GC_INTERVAL = 60.0  # minimum seconds between full collections
+MIN_FULL_GC_INTERVAL = 60.0  # seconds
 FULL_GC_INTERVAL_FACTOR = 1000  # wait this many times the duration of the last one
 
 

@@ -26,7 +26,6 @@ class LocalDaemonClient:
         self._socket = socket
 
     async def fetch_project(self, request: FetchProjectRequest) -> FetchProjectResponse:
-        """Fetch the compose project from a git repository."""
         return msgspec.json.decode(
             await self._post(REPOSITORY_PATH, msgspec.json.encode(request), FETCH_TIMEOUT), type=FetchProjectResponse
         )
@@ -45,9 +44,7 @@ class LocalDaemonClient:
                 status, data = await _post_when_listening(session, f"http://node{path}", body)
         except (aiohttp.ClientError, OSError) as error:
             reason = str(error) or type(error).__name__
-            raise Unavailable(
-                f"the daemon of this manager's node does not answer at {self._socket}: {reason}"
-            ) from None
+            raise Unavailable(f"cannot connect to the manager's local daemon at {self._socket}: {reason}") from None
         if status >= 400:
             raise error_from_status(status, msgspec.json.decode(data)["message"])
         return data

@@ -29,10 +29,8 @@ async def _skip_join() -> None:
 
 class LogBackend(NamedTuple):
     """Bundles a log with its backend-specific hooks.
-
-    `routes` serve the other managers, and `enter` returns once this manager has joined the group. `numbers` and `counts` return
-    Raft and transport statistics. `pace` sets the snapshot interval in entries and the number of older snapshots to retain.
-    `forget` forces a snapshot.
+    `routes` serve the other managers, and `join` returns once this manager has joined the group. `set_snapshot_policy` takes the
+    snapshot interval in entries and the number of older snapshots to retain.
     """
 
     log: Log

@@ -48,9 +48,9 @@ ZERO_NODE_COUNTS = {"ready": 0, "down": 0}
 ZERO_MANAGER_COUNTS = {"reachable": 0, "unreachable": 0}
 COUNTED_KINDS: tuple[type[StoredObject], ...] = (Node, Service, Task, Network, Secret, Config)
 _TASK_GAUGES: tuple[tuple[str, str, Callable[[TaskCounts], int]], ...] = (
-    ("wanted", "Tasks that should run", lambda now: now.wanted - now.done),
-    ("running", "Tasks that run", lambda now: now.running),
-    ("healthy", "Running tasks whose health check, if any, does not fail", lambda now: now.healthy),
+    ("wanted", "Number of desired tasks", lambda counts: counts.wanted - counts.done),
+    ("running", "Number of running tasks", lambda counts: counts.running),
+    ("healthy", "Number of running tasks that are healthy or have no health check", lambda counts: counts.healthy),
 )
 
 
@@ -121,38 +121,57 @@ class MetricsEndpoint:
         return web.Response(body=page.render() + process.render(), headers={"Content-Type": CONTENT_TYPE})
 
     def _add_cluster_metrics(self, page: MetricsPage, view: View) -> None:
-        page.gauge("revision", "Newest commit that this manager's view holds", view.revision)
+        page.gauge("revision", "Latest store revision applied by this manager", view.revision)
         counts = {kind_noun(kind): float(view.count(kind)) for kind in COUNTED_KINDS}  # type: ignore[type-var]
-        page.gauges("objects", "Objects in the store", "kind", counts)
-        page.gauges("tasks", "Tasks by state", "state", {**dict.fromkeys(TaskState, 0), **view.sizes(Task, "state")})
+        page.gauges("objects", "Number of objects in the store", "kind", counts)
         page.gauges(
-            "nodes", "Nodes by state", "state", ZERO_NODE_COUNTS | Counter(node.status.state for node in view.all(Node))
+            "tasks", "Number of tasks by state", "state", {**dict.fromkeys(TaskState, 0), **view.sizes(Task, "state")}
+        )
+        page.gauges(
+            "nodes",
+            "Number of nodes by state",
+            "state",
+            ZERO_NODE_COUNTS | Counter(node.status.state for node in view.all(Node)),
         )
         down = {node_name(node): 1.0 for node in view.all(Node) if node.status.state == "down"}
-        page.gauges("node_down", "1 for each node that is down; the others have no value", "node", down)
+        page.gauges("node_down", "1 for each node that is down; absent for other nodes", "node", down)
         expiries = {obj.spec.name: obj.until.timestamp() for obj in view.all(WebCertificate) if obj.chain}
-        page.gauges("web_certificate_not_after_seconds", "End of certificates for web addresses", "name", expiries)
+        page.gauges(
+            "web_certificate_not_after_seconds", "Expiry time of the web certificate, in Unix seconds", "name", expiries
+        )
         failing = {obj.spec.name: float(bool(obj.trouble)) for obj in view.all(RegistryAccount)}
-        page.gauges("registry_account_failing", "1 if the account for a registry fails", "registry", failing)
+        page.gauges("registry_account_failing", "Whether the registry credentials are failing", "registry", failing)
         moving = any(cluster.rebalancing for cluster in view.all(Cluster))
-        page.gauge("rebalancing", "1 while tasks move to other nodes, or are about to", moving)
+        page.gauge("rebalancing", "Whether a task rebalance is pending or in progress", moving)
         replicated = {p.spec.name: p for p in view.all(VolumeHome) if p.spec.copies}
         missing = {name: float(p.spec.copies - _count_current_replicas(p)) for name, p in replicated.items()}
-        page.gauges("volume_copies_missing", "Copies that a volume should have, and has not", "volume", missing)
+        page.gauges(
+            "volume_copies_missing", "Number of volume replicas that are missing or out of date", "volume", missing
+        )
         snapshot_times = {name: newest for name, p in replicated.items() if (newest := _newest_replica_time(p))}
-        page.gauges("volume_copied_seconds", "The moment of which a volume's newest copy is", "volume", snapshot_times)
+        page.gauges(
+            "volume_copied_seconds",
+            "Snapshot time of the volume's newest replica, in Unix seconds",
+            "volume",
+            snapshot_times,
+        )
         reachable = Counter("reachable" if m.reachable else "unreachable" for m in self._group.members())
         page.gauges(
-            "managers", "Managers in the group, as this one sees them", "reachability", ZERO_MANAGER_COUNTS | reachable
+            "managers",
+            "Number of managers by reachability, as seen by this manager",
+            "reachability",
+            ZERO_MANAGER_COUNTS | reachable,
         )
 
     def _add_manager_metrics(self, page: MetricsPage) -> None:
-        page.gauge("leader", "1 where this manager leads", self._store.is_leader())
-        page.gauge("sessions", "Workers whose session this manager holds", len(self._dispatcher.sessions))
-        page.histograms("commit_seconds", "From a change's proposal by this manager until it took effect here", "",
+        page.gauge("leader", "Whether this manager is the leader", self._store.is_leader())
+        page.gauge("sessions", "Number of worker sessions connected to this manager", len(self._dispatcher.sessions))
+        page.histograms("commit_seconds", "Time from proposing a change to applying it on this manager", "",
                         {"": self._latencies.commits})  # fmt: skip
-        page.histograms("loop_seconds", "One loop's look at one key", "loop", self._latencies.loops)
-        page.gauges("loop_backlog", "Keys that the leader's loops have to look at", "loop", self._driver.backlog())
+        page.histograms("loop_seconds", "Time for a control loop to reconcile one key", "loop", self._latencies.loops)
+        page.gauges(
+            "loop_backlog", "Number of keys waiting to be reconciled on the leader", "loop", self._driver.backlog()
+        )
 
 
 def _count_current_replicas(placement: VolumeHome) -> int:
@@ -169,27 +188,30 @@ def _newest_replica_time(placement: VolumeHome) -> float:
 
 def _add_raft_metrics(page: MetricsPage, stats: RaftStats) -> None:
     values: Mapping[str, tuple[str, float]] = {
-        "term": ("Term", stats.term),
-        "commit_index": ("Newest entry that is committed", stats.commit),
-        "applied_index": ("Newest entry that this manager's view holds", stats.applied),
-        "last_index": ("Newest entry in this manager's log", stats.last),
-        "snapshot_index": ("Newest entry in the snapshot", stats.snapshot),
-        "proposals_waiting": ("Changes of this manager that are not committed yet", stats.waiting),
-        "log_bytes": ("Write-ahead log on the disk", stats.log_bytes),
-        "snapshot_bytes": ("Snapshots on the disk", stats.snapshot_bytes),
+        "term": ("Current Raft term", stats.term),
+        "commit_index": ("Index of the last committed Raft entry", stats.commit),
+        "applied_index": ("Index of the last Raft entry applied by this manager", stats.applied),
+        "last_index": ("Index of the last entry in this manager's Raft log", stats.last),
+        "snapshot_index": ("Index of the last entry in the Raft snapshot", stats.snapshot),
+        "proposals_waiting": ("Number of this manager's proposals waiting to be committed", stats.waiting),
+        "log_bytes": ("Size of the write-ahead log on disk", stats.log_bytes),
+        "snapshot_bytes": ("Size of the snapshots on disk", stats.snapshot_bytes),
     }
     for name, (help, value) in values.items():
         page.gauge(f"raft_{name}", help, value)
-    page.gauge("raft_leads", "1 where this manager leads in this term", stats.leads)
-    page.gauge("raft_has_leader", "1 where this manager knows a leader", bool(stats.leader))
+    page.gauge("raft_leads", "Whether this manager is the Raft leader in the current term", stats.leads)
+    page.gauge("raft_has_leader", "Whether this manager knows of a Raft leader", bool(stats.leader))
 
 
 def _add_transport_metrics(page: MetricsPage, stats: TransportStats) -> None:
     outcomes = {("sent",): stats.sent, ("received",): stats.received, ("dropped",): stats.dropped}
-    page.counters("raft_messages", "Messages between managers", ("outcome",), outcomes.items())
+    page.counters("raft_messages", "Number of Raft messages between managers", ("outcome",), outcomes.items())
     bad = {("unknown",): stats.unknown, ("refused",): stats.refused}
     page.counters(
-        "raft_messages_bad", "Messages of unknown kinds, and refused messages and streams", ("reason",), bad.items()
+        "raft_messages_bad",
+        "Number of unknown Raft messages and of refused messages and streams",
+        ("reason",),
+        bad.items(),
     )
 
 
@@ -205,11 +227,11 @@ def _add_service_metrics(page: MetricsPage, view: View, failed: Mapping[str, int
     waiting = {
         service.spec.name: float(awaits_approval(service)) for service in view.all(Service) if service.spec.canary
     }
-    page.gauges("service_awaits_approval", "Whether an update waits for approval", "service", waiting)
+    page.gauges("service_awaits_approval", "Whether an update is awaiting approval", "service", waiting)
     _add_job_metrics(page, [service for service in view.all(Service) if service.spec.schedule])
     _add_autoscale_metrics(page, [*autoscaled_services(view)])
     failures = [((service.spec.name,), float(failed.get(service.id, 0))) for service in view.all(Service)]
-    page.counters("service_tasks_failed", "Failed tasks that nodes told this manager of", ("service",), failures)
+    page.counters("service_tasks_failed", "Number of task failures reported to this manager", ("service",), failures)
 
 
 def _add_job_metrics(page: MetricsPage, scheduled: list[Service]) -> None:
@@ -222,18 +244,28 @@ def _add_job_metrics(page: MetricsPage, scheduled: list[Service]) -> None:
         for name, status in statuses.items()
     }
     failed = {service.spec.name: float(bool(last_run_error(service))) for service in scheduled}
-    page.gauges("job_next_run_seconds", "When a job runs next by its schedule", "service", due)
-    page.gauges("job_last_success_seconds", "When its newest run ended that went well", "service", successes)
-    page.gauges("job_failed", "1 where its last run failed", "service", failed)
+    page.gauges("job_next_run_seconds", "Time of the job's next scheduled run, in Unix seconds", "service", due)
+    page.gauges(
+        "job_last_success_seconds", "End time of the job's last successful run, in Unix seconds", "service", successes
+    )
+    page.gauges("job_failed", "Whether the job's last run failed", "service", failed)
 
 
 def _add_autoscale_metrics(page: MetricsPage, services: list[Service]) -> None:
     rules = {service.spec.name: service.spec.autoscale for service in services if service.spec.autoscale}
     unknown = {service.spec.name: float(bool(service.scaling and service.scaling.trouble)) for service in services}
     page.gauges(
-        "service_tasks_min", "Fewest tasks by its load", "service", {name: rule.min for name, rule in rules.items()}
+        "service_tasks_min",
+        "Minimum number of tasks for autoscaling",
+        "service",
+        {name: rule.min for name, rule in rules.items()},
     )
     page.gauges(
-        "service_tasks_max", "Most tasks by its load", "service", {name: rule.max for name, rule in rules.items()}
+        "service_tasks_max",
+        "Maximum number of tasks for autoscaling",
+        "service",
+        {name: rule.max for name, rule in rules.items()},
     )
-    page.gauges("service_load_unknown", "1 where its load cannot be measured", "service", unknown)
+    page.gauges(
+        "service_load_unknown", "Whether the autoscaler is unable to measure the service's load", "service", unknown
+    )

@@ -52,7 +52,7 @@ def main(argv: Sequence[str]) -> int:
             sys.stdout.write(msgspec.json.format(masked, indent=2).decode() + "\n")
             return 0
         if os.geteuid() != 0:
-            raise ShoalError("shoald needs root: it creates namespaces, mounts and network interfaces")
+            raise ShoalError("shoald must run as root to create namespaces, mounts and network interfaces")
         os.umask(0o022)  # a stricter umask would hide files from container users
         configure(settings.log_level, "shoald")
         limits.configure_limits(settings.limits)
@@ -123,7 +123,7 @@ async def _run_node(settings: Settings, file: IdentityFile, identity: Identity) 
     async with asyncio.TaskGroup() as group:
         group.create_task(supervisor.run(), name="manager")
         group.create_task(membership.run(), name="membership")
-        group.create_task(supervise("own address", membership.watch_address), name="own address")
+        group.create_task(supervise("address watcher", membership.watch_address), name="address watcher")
         await run(settings, membership)
 
 
@@ -183,13 +183,13 @@ def _lock_directory(name: str, directory: Path, mode: int) -> Iterator[None]:
         os.fchmod(lock.fileno(), 0o600)  # anyone who can open it could lock it and block the daemon
     except OSError as error:
         raise Unavailable(
-            f"the {name} folder {directory} cannot be used ({error.strerror}): choose another one by --{name}"
+            f"cannot use {name} directory {directory} ({error.strerror}): choose another with --{name}"
         ) from None
     with lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(
-                f"another shoald already uses the {name} folder {directory}: stop it or choose another --{name}"
+                f"{name} directory {directory} is in use by another shoald: stop it, or choose another directory with --{name}"
             ) from None
         yield

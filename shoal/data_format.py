@@ -36,14 +36,14 @@ def check_data_format(root: Path) -> None:
         stamp = FormatStamp() if (root / "swarm").exists() else None
     if stamp is not None and stamp.format > FORMAT_VERSION:
         raise Conflict(
-            f"the root folder {root} was written by Shoal {stamp.shoal}, in a format that this version ({VERSION}) does not know. "
-            f"Nothing was changed: install Shoal {stamp.shoal} or a newer version, or choose another folder by --root"
+            f"root directory {root} was written by Shoal {stamp.shoal} in a format that this version ({VERSION}) does not support. "
+            f"Nothing was changed: install Shoal {stamp.shoal} or later, or choose another directory with --root"
         )
     if stamp == (current := FormatStamp(FORMAT_VERSION, VERSION)):
         return
     if stamp is not None:
-        log.info("the data of another version is used as it is", written_by=stamp.shoal, version=VERSION)
+        log.info("using data written by another version", written_by=stamp.shoal, version=VERSION)
     try:
         write_file(path, msgspec.json.encode(current))
     except OSError as error:  # a full disk must not keep the daemon from managing its containers
-        log.warning("the format of the root folder could not be noted", error=str(error))
+        log.warning("failed to record the data format version", error=str(error))

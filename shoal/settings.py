@@ -37,69 +37,74 @@ _HOSTNAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9.:-]{0,252}|::[a-fA-F0-9:.
 _MAX_SOCKET_PATH = 107  # bytes of sun_path without the trailing NUL: unix(7)
 _LOG_DRIVERS = ("json-file", "local", "none", "syslog", "journald", "fluentd", "gelf")
 SETTING_HELP = {
-    "root": "folder of all durable state",
-    "state": "folder of run-time files: sockets, mounts, namespaces",
-    "hosts": "where to listen, instead of unix://STATE/shoal.sock: unix:///path, or tcp://address:port with the three tls settings or "
-    "on a node of a cluster; repeatable",
-    "group": "group whose members may use the UNIX socket, as root may",
-    "userns_remap": "run containers as users that own nothing on the machine: default, or USER[:GROUP] of /etc/subuid and /etc/subgid",
-    "selinux_enabled": "give containers SELinux labels, as the machine's policy has them for containers",
-    "tls_ca": "CA certificate that signs the clients' certificates, for tcp:// hosts",
-    "tls_cert": "the server's certificate",
-    "tls_key": "the server's private key",
-    "tls_names": "host names and addresses by which users reach this node, for the certificate that a node of a cluster shows them "
-    "without the three tls settings; its own addresses are in it anyway. The first one is in the contexts of new users; repeatable",
-    "dashboard": "serve the dashboard at the tcp:// hosts, https://HOST:PORT/dashboard/, to the cluster's users",
-    "oidc_issuer": "OpenID Connect provider by which people sign in at the tcp:// hosts: the address that it calls itself; the same on all "
-    "managers",
-    "oidc_client": "this cluster's client id there",
-    "oidc_secret": "file with the client's secret; none for a public client",
-    "oidc_groups": "what members of the provider's groups may: GROUP=ROLE, or GROUP=deploy:STACK:STACK; * is everybody; repeatable",
-    "oidc_groups_claim": "the claim that names a person's groups",
-    "oidc_name_claim": "the claim that becomes the user's name",
-    "oidc_scopes": "scopes to ask for, instead of those that the provider has of profile, email, groups and offline_access; repeatable",
-    "runtime": "OCI runtime: a name on the PATH or a path",
-    "conmon": "the container monitor: a name on the PATH or a path",
-    "cgroup_parent": "parent of all containers' control groups",
-    "default_cgroupns_mode": "control group namespace of containers without --cgroupns: private or host; if empty, private where the "
-    "machine has control groups of version 2",
-    "default_ipc_mode": "IPC namespace of containers without --ipc: private or shareable",
-    "cdi_spec_dirs": "folders of the vendors' CDI files, which describe GPUs and other devices; repeatable",
-    "bridge": "interface name of the default bridge",
-    "address_pools": "IPv4 pools from which new networks get their subnets, BASE/LENGTH:SUBNET-LENGTH; repeatable",
-    "ipv6_pools": "the same for IPv6; repeatable",
-    "dns": "name servers for containers that have no --dns of their own; repeatable",
-    "host_gateway_ips": "addresses that host-gateway means in --add-host NAME:host-gateway, instead of the gateway of the container's "
-    "network; repeatable",
-    "log_driver": "default log driver of containers: json-file, local, none, syslog, journald, fluentd or gelf",
-    "log_opts": "default options of the log driver, KEY=VALUE; repeatable",
-    "log_level": "debug, info, warning or error",
-    "audit_log": "where each request that changes something is noted: FILE, syslog, or syslog:ADDRESS, as syslog:udp://HOST:514",
-    "web_log": "file where each request to a web address is noted",
-    "wireguard_port": "UDP port for encrypted networks; the cluster's other nodes must reach it",
-    "labels": "labels of this engine, KEY=VALUE; repeatable",
-    "storage": "storage driver: overlay2",
-    "layer_format": "how new image layers are kept: files, erofs (one image each, from Linux 6.12), or auto: what works here",
-    "store": "the cluster's store: raft, or etcd://HOST:PORT,HOST:PORT of an etcd cluster; memory for tests",
-    "store_prefix": "prefix of the cluster's keys in etcd, /shoal/NAME; each cluster needs its own",
-    "store_ca": "CA certificate of etcd's servers; switches TLS on",
-    "store_cert": "this node's client certificate for etcd",
-    "store_key": "its private key",
-    "insecure_registries": "registries (host, host:port, network) that may lack TLS or a known certificate; repeatable",
-    "registry_mirrors": "mirrors that are asked first: https://HOST for docker.io, or REGISTRY=https://HOST; repeatable",
-    "registry_certs": "folder with HOST:PORT/*.crt, CAs of registries, and *.cert with *.key, client certificates for them",
-    "cache_size": "MiB of cached image content that no image uses, for other nodes and later pulls; the least recently used goes first",
-    "peers_port": "TCP port at which other nodes fetch image content and managers reach tasks' containers; another one where it is in use",
-    "managers_reach": "which containers of this node the managers' nodes reach: those of tasks, or all",
-    "registry": "where the cluster's registry listens, or off; other addresses than loopback need the three settings below; repeatable",
-    "registry_users": "accounts for the registry at other addresses than loopback: a file that `htpasswd -B` writes",
-    "registry_cert": "the registry's certificate at these addresses",
-    "registry_key": "its private key",
-    "registry_caches": "registries that the cluster's registry caches, as localhost:5000/NAME/…: NAME or NAME=URL; repeatable",
-    "limits": "limits, NAME=NUMBER, see docs/reference/limits.md; repeatable",
-    "experimental": "tell clients that this engine is experimental: Docker's own offers `docker build --squash` to no other",
-    "shutdown_timeout": "seconds that a clean stop may take",
-    "replace_managers_after": "seconds after which a manager that does not answer is demoted, if another one was added meanwhile",
+    "root": "Root directory of persistent state",
+    "state": "Directory for runtime files: sockets, mounts and namespaces",
+    "hosts": (
+        "Address to listen on instead of unix://STATE/shoal.sock: unix:///path or tcp://address:port. TCP requires "
+        "cluster membership, or --tls-ca, --tls-cert and --tls-key (repeatable)"
+    ),
+    "group": "Group for the UNIX socket; its members get root-level access",
+    "userns_remap": "Run containers in a user namespace: default, or USER[:GROUP] from /etc/subuid and /etc/subgid",
+    "selinux_enabled": "Enable SELinux labels for containers",
+    "tls_ca": "CA certificate for verifying clients on tcp:// hosts",
+    "tls_cert": "TLS server certificate file",
+    "tls_key": "TLS server private key file",
+    "tls_names": (
+        "Additional hostname or address for the cluster-issued server certificate, which is used without "
+        "--tls-cert. The first one appears in new users' contexts (repeatable)"
+    ),
+    "dashboard": "Serve the dashboard to cluster users on tcp:// hosts, at https://HOST:PORT/dashboard/",
+    "oidc_issuer": "Issuer URL of the OpenID Connect provider for sign-in on tcp:// hosts; must be the same on all managers",
+    "oidc_client": "OpenID Connect client ID",
+    "oidc_secret": "File that contains the OpenID Connect client secret; omit for a public client",
+    "oidc_groups": "Map a provider group to a role: GROUP=ROLE or GROUP=deploy:STACK:STACK; * matches all users (repeatable)",
+    "oidc_groups_claim": "Claim that lists the user's groups",
+    "oidc_name_claim": "Claim to use as the user name",
+    "oidc_scopes": (
+        "Scope to request; defaults to those of profile, email, groups and offline_access that the provider supports (repeatable)"
+    ),
+    "runtime": "Name or path of the OCI runtime",
+    "conmon": "Name or path of the container monitor",
+    "cgroup_parent": "Parent cgroup for all containers",
+    "default_cgroupns_mode": "Default cgroup namespace mode for containers: private or host (default: private on cgroup v2)",
+    "default_ipc_mode": "Default IPC mode for containers: private or shareable",
+    "cdi_spec_dirs": "Directory of CDI specs, which describe GPUs and other devices (repeatable)",
+    "bridge": "Interface name of the default bridge",
+    "address_pools": "IPv4 pool for the subnets of new networks, as BASE/LENGTH:SUBNET-LENGTH (repeatable)",
+    "ipv6_pools": "IPv6 pool for the subnets of new networks, as BASE/LENGTH:SUBNET-LENGTH (repeatable)",
+    "dns": "Default DNS server for containers (repeatable)",
+    "host_gateway_ips": (
+        "IP address that host-gateway resolves to in --add-host; defaults to the gateway of the container's network (repeatable)"
+    ),
+    "log_driver": "Default log driver for containers: json-file, local, none, syslog, journald, fluentd or gelf",
+    "log_opts": "Default log driver option, as KEY=VALUE (repeatable)",
+    "log_level": "Log level: debug, info, warning or error",
+    "audit_log": "Audit log for requests that make changes: FILE, syslog, or syslog:ADDRESS such as syslog:udp://HOST:514",
+    "web_log": "Access log file for requests to web routes",
+    "wireguard_port": "UDP port for encrypted networks; must be reachable from other nodes",
+    "labels": "Engine label, as KEY=VALUE (repeatable)",
+    "storage": "Storage driver: overlay2",
+    "layer_format": "Storage format of new image layers: files, erofs (requires Linux 6.12), or auto to detect support",
+    "store": "Cluster store: raft, etcd://HOST:PORT,HOST:PORT, or memory (for tests)",
+    "store_prefix": "Key prefix in etcd, such as /shoal/NAME; must be unique to each cluster",
+    "store_ca": "CA certificate of the etcd servers; enables TLS",
+    "store_cert": "Client certificate for etcd",
+    "store_key": "Private key of the etcd client certificate",
+    "insecure_registries": "Registry (host, host:port or CIDR) that may use plain HTTP or an untrusted certificate (repeatable)",
+    "registry_mirrors": "Preferred registry mirror: https://HOST for docker.io, or REGISTRY=https://HOST (repeatable)",
+    "registry_certs": "Directory of registry CA certificates (HOST:PORT/*.crt) and client certificates (*.cert with *.key)",
+    "cache_size": "Size in MiB of the LRU cache of unused image content, kept for other nodes and later pulls",
+    "peers_port": "TCP port on which nodes fetch image content and managers access task containers; another is chosen if it is in use",
+    "managers_reach": "Containers on this node that manager nodes can access: tasks or all",
+    "registry": "Listen address of the cluster registry, or off. Non-loopback addresses require TLS and authentication (repeatable)",
+    "registry_users": "Credentials file (`htpasswd -B`) for the registry on non-loopback addresses",
+    "registry_cert": "TLS certificate for the registry on non-loopback addresses",
+    "registry_key": "Private key of the registry certificate",
+    "registry_caches": "Upstream registry to cache at localhost:5000/NAME/…, as NAME or NAME=URL (repeatable)",
+    "limits": "Override a limit, as NAME=NUMBER; see docs/reference/limits.md (repeatable)",
+    "experimental": "Report the engine as experimental, which the docker CLI requires for `docker build --squash`",
+    "shutdown_timeout": "Timeout in seconds for a graceful shutdown",
+    "replace_managers_after": "Seconds after which an unreachable manager is demoted, if a replacement has been added",
 }
 
 
@@ -108,7 +113,7 @@ def load_settings(argv: Sequence[str], environ: Mapping[str, str] | None = None)
     parser = build_parser()
     args, unknown = parser.parse_known_args(argv)
     if unknown and not unknown[0].startswith("-"):
-        parser.error(f"options alone are possible, not {unknown[0]!r}")
+        parser.error(f"unexpected argument {unknown[0]!r}: shoald accepts only options")
     if unknown:
         names = [f"--{field.encode_name}" for field in msgspec.structs.fields(Settings)]
         parser.error(f"unknown option {unknown[0]}{_suggestion(unknown[0].partition('=')[0], names)}")
@@ -127,19 +132,21 @@ def build_parser() -> argparse.ArgumentParser:
         prog="shoald",
         usage="shoald [OPTIONS]",
         allow_abbrev=False,
-        description="The node daemon of Shoal: the Docker Engine API, containers, and a cluster of one.",
-        epilog="Examples:\n  shoald setup        # makes this machine a node\n  shoald --check\n"
-        "  shoald --root /srv/shoal --state /run/shoal2 --hosts unix:///run/shoal2.sock",
+        description="Run the Shoal node daemon, which serves the Docker Engine API, runs containers and starts as a single-node cluster.",
+        epilog=(
+            "Examples:\n  shoald setup        # set up this host as a node\n  shoald --check\n  shoald --root "
+            "/srv/shoal --state /run/shoal2 --hosts unix:///run/shoal2.sock"
+        ),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--version", action="version", version=f"%(prog)s {VERSION}")
     parser.add_argument(
         "--check",
         action="store_true",
-        help="validate the settings and the machine's programs, print the settings and exit",
+        help="Validate the settings and dependencies, print the settings and exit",
     )
     parser.add_argument(
-        "--config", metavar="FILE", help=f"TOML file with settings (default {DEFAULT_CONFIG_FILE} where it exists)"
+        "--config", metavar="FILE", help=f"TOML configuration file (default {DEFAULT_CONFIG_FILE}, if it exists)"
     )
     for field in msgspec.structs.fields(Settings):
         parser.add_argument(
@@ -161,12 +168,12 @@ def _argparse_options(field: msgspec.structs.FieldInfo) -> dict[str, Any]:
 def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
     if not path.exists():
         if required:
-            raise InvalidArgument(f"the settings file {path} does not exist")
+            raise InvalidArgument(f"configuration file {path} does not exist")
         return {}
     try:
         raw = tomllib.loads(read_text(path))
     except (OSError, ValueError) as error:
-        raise InvalidArgument(f"the settings file {path} cannot be read: {error}") from None
+        raise InvalidArgument(f"cannot read configuration file {path}: {error}") from None
     names = {f.encode_name: f.name for f in msgspec.structs.fields(Settings)}
     for key in raw:
         if key not in names:
@@ -176,7 +183,7 @@ def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
 
 def _suggestion(word: str, names: Collection[str]) -> str:
     closest = closest_match(word, names)
-    return f": did you mean {closest}?" if closest else ": `shoald --help` shows all"
+    return f": did you mean {closest}?" if closest else ": see `shoald --help`"
 
 
 def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
@@ -213,7 +220,7 @@ def _is_map(field: msgspec.structs.FieldInfo) -> bool:
 def _parse_key_value(name: str, text: str) -> tuple[str, str]:
     key, equals, value = text.partition("=")
     if not key or not equals:
-        raise InvalidArgument(f"invalid value {text!r} of setting {name}: it looks like KEY=VALUE")
+        raise InvalidArgument(f"invalid value {text!r} for setting {name}: expected KEY=VALUE")
     return key, value
 
 
@@ -223,16 +230,16 @@ def validate_settings(settings: Settings) -> Settings:
         _check_host(host, settings)
     if settings.dashboard and not any(host.startswith("tcp://") for host in settings.hosts):
         raise InvalidArgument(
-            "--dashboard is for a host that others reach over TLS: give --hosts tcp://0.0.0.0:2376 too, and --hosts unix://… for "
-            "this machine. Without, use `shoal dashboard`"
+            "--dashboard requires a tcp:// host: add --hosts tcp://0.0.0.0:2376, and --hosts unix://… for local "
+            "access. For a local dashboard, run `shoal dashboard` instead"
         )
     for path in (settings.socket, settings.manager_socket):
         _check_socket(path)
     for name in settings.tls_names:
         if not _HOSTNAME_PATTERN.fullmatch(name):
-            raise InvalidArgument(f"invalid tls name {name!r}: a host name or an address without a port is needed")
+            raise InvalidArgument(f"invalid TLS name {name!r}: expected a hostname or IP address without a port")
     if settings.root == Path("/"):  # the daemon makes its root inaccessible to other users
-        raise InvalidArgument("root is a folder of Shoal's own, not /: choose another one by --root")
+        raise InvalidArgument("the root directory cannot be /: choose a dedicated directory with --root")
     requirements.check_requirements(settings)
     group_id(settings.group)
     resolve_subids(settings.userns_remap)
@@ -249,32 +256,31 @@ def validate_settings(settings: Settings) -> Settings:
     for pool in [*settings.address_pools, *settings.ipv6_pools]:
         _check_pool(pool)
     for server in settings.dns:
-        _check_address(server, "name server")
+        _check_address(server, "DNS server")
     for address in settings.host_gateway_ips:
-        _check_address(address, "address of the host")
+        _check_address(address, "host gateway IP")
     if not 1 <= settings.wireguard_port <= 65535:
-        raise InvalidArgument(f"invalid wireguard-port {settings.wireguard_port}: use 1 to 65535")
+        raise InvalidArgument(f"invalid wireguard-port {settings.wireguard_port}: must be between 1 and 65535")
     for label in settings.labels:
         _parse_key_value("labels", label)
     _check_registry(settings)
     _check_oidc(settings)
     limits.parse_limits(settings.limits)
     if len(settings.bridge) > 15:
-        raise InvalidArgument(f"bridge name {settings.bridge!r} is longer than the kernel's 15 characters")
+        raise InvalidArgument(f"bridge name {settings.bridge!r} exceeds the kernel's limit of 15 characters")
     return settings
 
 
 def _check_socket(path: Path) -> None:
     if len(os.fsencode(path)) > _MAX_SOCKET_PATH:
         raise InvalidArgument(
-            f"the socket {path} would have a path of more than {_MAX_SOCKET_PATH} bytes, which the kernel does not take: "
-            "choose a shorter --state or --hosts"
+            f"socket path {path} exceeds the kernel's limit of {_MAX_SOCKET_PATH} bytes: choose a shorter --state or --hosts"
         )
 
 
 def _check_choice(name: str, value: str, choices: Sequence[str]) -> None:
     if value not in choices:
-        raise InvalidArgument(f"invalid {name} {value!r}: known are {', '.join(choices)}")
+        raise InvalidArgument(f"invalid {name} {value!r}: must be one of {', '.join(choices)}")
 
 
 def _check_audit_log(text: str) -> None:
@@ -287,18 +293,16 @@ def _check_audit_log(text: str) -> None:
 def _check_web_log(text: str) -> None:
     path = Path(text)
     if text and (not path.is_absolute() or (path.exists() and not path.is_file())):
-        raise InvalidArgument(f"invalid web-log {text!r}: it is the full path of a file")
+        raise InvalidArgument(f"invalid web-log {text!r}: must be an absolute path to a file")
 
 
 def _check_store(settings: Settings) -> None:
     check_store(settings.store, settings.store_prefix)
     configured = [name for name in ("store_ca", "store_cert", "store_key") if getattr(settings, name)]
     if bool(settings.store_cert) != bool(settings.store_key):
-        raise InvalidArgument(
-            "a certificate for etcd needs its private key: give --store-cert and --store-key together"
-        )
+        raise InvalidArgument("--store-cert and --store-key must be used together")
     if settings.store_cert and not settings.store_ca:
-        raise InvalidArgument("a certificate for etcd is of use over TLS only: give --store-ca too")
+        raise InvalidArgument("--store-cert requires --store-ca, which enables TLS for etcd")
     for name in configured:
         if not Path(getattr(settings, name)).is_file():
             raise InvalidArgument(f"{name.replace('_', '-')} {getattr(settings, name)!r} is not a file")
@@ -310,7 +314,7 @@ def _check_registry(settings: Settings) -> None:
         name, equals, url = text.partition("=")
         if not _CACHE_NAME_PATTERN.fullmatch(name) or (equals and not url.startswith(("https://", "http://"))):
             raise InvalidArgument(
-                f"invalid registry cache {text!r}: it looks like docker.io, or hub=https://registry-1.docker.io"
+                f"invalid registry cache {text!r}: expected NAME or NAME=URL, such as docker.io or hub=https://registry-1.docker.io"
             )
     if all(address.is_loopback for address in listen_addresses(settings.registry)):
         return
@@ -319,7 +323,7 @@ def _check_registry(settings: Settings) -> None:
         if name == "registry_users" and not settings.registry_users and is_in_cluster(settings.root):
             continue  # the cluster's users can authenticate
         if not getattr(settings, name):
-            raise InvalidArgument(f"a registry that listens beyond loopback needs TLS and accounts: give --{flag} too")
+            raise InvalidArgument(f"a registry on a non-loopback address requires TLS and authentication: set --{flag}")
         if not Path(getattr(settings, name)).is_file():
             raise InvalidArgument(f"{flag} {getattr(settings, name)!r} is not a file")
     if not settings.registry_users:
@@ -327,20 +331,20 @@ def _check_registry(settings: Settings) -> None:
     try:
         read_text(settings.registry_users)
     except (OSError, ValueError) as error:
-        raise InvalidArgument(f"registry-users {settings.registry_users!r} cannot be read: {error}") from None
+        raise InvalidArgument(f"cannot read registry-users {settings.registry_users!r}: {error}") from None
 
 
 def _check_oidc(settings: Settings) -> None:
     grants = [*map(parse_grant, settings.oidc_groups)]
     if not settings.oidc_issuer:
         if grants or settings.oidc_secret:
-            raise InvalidArgument("--oidc-groups and --oidc-secret are for a provider: give --oidc-issuer too")
+            raise InvalidArgument("--oidc-groups and --oidc-secret require --oidc-issuer")
         return
     address = urlsplit(settings.oidc_issuer)
     if address.scheme != "https" and not (address.scheme == "http" and is_loopback(address.netloc)):
-        raise InvalidArgument(f"invalid oidc-issuer {settings.oidc_issuer!r}: it begins with https://")
+        raise InvalidArgument(f"invalid oidc-issuer {settings.oidc_issuer!r}: must start with https://")
     if not grants:
-        raise InvalidArgument("nobody could sign in by the provider: say by --oidc-groups GROUP=ROLE who may do what")
+        raise InvalidArgument("--oidc-issuer requires at least one --oidc-groups GROUP=ROLE, or no user can sign in")
     if settings.oidc_secret and not Path(settings.oidc_secret).is_file():
         raise InvalidArgument(f"oidc-secret {settings.oidc_secret!r} is not a file")
 
@@ -350,15 +354,15 @@ def _check_host(host: str, settings: Settings) -> None:
         return
     address, colon, port = host.removeprefix("tcp://").rpartition(":")
     if not host.startswith("tcp://") or not colon or not address or not port.isdecimal():
-        raise InvalidArgument(f"invalid host {host!r}: it looks like unix:///run/shoal.sock or tcp://address:port")
+        raise InvalidArgument(f"invalid host {host!r}: expected unix:///path or tcp://address:port")
     missing = [n for n in ("tls_ca", "tls_cert", "tls_key") if not getattr(settings, n)]
     if len(missing) == 3 and is_in_cluster(settings.root):
         return
     if missing:
         names = ", ".join("--" + n.replace("_", "-") for n in missing)
         raise InvalidArgument(
-            f"host {host} needs mutual TLS: give {names} too. A node of a cluster needs none of them: "
-            "start it without this host, then `shoal swarm init`"
+            f"host {host} requires mutual TLS: set {names}. To use cluster-issued certificates instead, first start "
+            "without this host and run `shoal swarm init`"
         )
     for name in ("tls_ca", "tls_cert", "tls_key"):
         if not Path(getattr(settings, name)).is_file():
@@ -373,11 +377,13 @@ def _check_pool(text: str) -> None:
     except ValueError:
         valid = False
     if not valid:
-        raise InvalidArgument(f"invalid address pool {text!r}: it looks like 172.16.0.0/12:16")
+        raise InvalidArgument(
+            f"invalid address pool {text!r}: expected BASE/LENGTH:SUBNET-LENGTH, such as 172.16.0.0/12:16"
+        )
 
 
 def _check_address(text: str, what: str) -> None:
     try:
         ipaddress.ip_address(text)
     except ValueError:
-        raise InvalidArgument(f"invalid {what} {text!r}: an IP address is needed") from None
+        raise InvalidArgument(f"invalid {what} {text!r}: must be an IP address") from None

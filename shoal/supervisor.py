@@ -65,7 +65,7 @@ class ManagerSupervisor:
                 await self._run_child(start)
             except OSError as error:  # the host lacks the resources for another process
                 self._idle.set()
-                log.error("the manager cannot be started, trying again", error=str(error), delay=self._backoff.delay)
+                log.error("failed to start manager, retrying", error=str(error), delay=self._backoff.delay)
                 await self._wait_before_restart()
 
     async def _run_child(self, start: ManagerStart) -> None:
@@ -87,7 +87,7 @@ class ManagerSupervisor:
             return
         if clock() - started_at > _BACKOFF_RESET_UPTIME:
             self._backoff.reset()
-        log.error("the manager ended, starting it again", code=process.returncode, delay=self._backoff.delay)
+        log.error("manager exited, restarting", code=process.returncode, delay=self._backoff.delay)
         await self._wait_before_restart()
 
     async def _wait_before_restart(self) -> None:

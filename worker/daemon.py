@@ -137,7 +137,7 @@ async def run(settings: Settings, membership: Membership) -> None:
             if audit_queue:
                 group.create_task(audit_queue.run(), name="audit log")
             group.create_task(engine.containers.run(), name="containers")
-            group.create_task(PeerLeaseClient(lease, engine.sharing.peers).run(), name="ask for promises")
+            group.create_task(PeerLeaseClient(lease, engine.sharing.peers).run(), name="peer lease client")
             session = ManagerSession(
                 engine,
                 membership,
@@ -152,7 +152,7 @@ async def run(settings: Settings, membership: Membership) -> None:
                 volumes=TaskVolumes(engine, replicator, lambda: membership.node_id, backup_service.states),
             )
             group.create_task(session.run(), name="session")
-            group.create_task(replicator.run(), name="copies of volumes")
+            group.create_task(replicator.run(), name="volume replication")
             peer_routes = [*replicator.routes(), lease_server.route(), *backup_service.routes()]
             group.create_task(engine.sharing.run(tunnel.serve, peer_routes), name="shared cache")
             group.create_task(engine.registry.run([audit.record_request] if audit else [], users), name="registry")
@@ -161,7 +161,7 @@ async def run(settings: Settings, membership: Membership) -> None:
             group.create_task(users.run(), name="users")
             group.create_task(backup_service.run(), name="backups")
             if tls is not None:
-                group.create_task(supervise("clients' certificates", tls.run), name="clients' certificates")
+                group.create_task(supervise("API certificates", tls.run), name="API certificates")
             async with server.serve_api(app, settings, tls):
                 engine.events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
@@ -218,7 +218,7 @@ def local_only_routes(
     backup_service: BackupService,
     replicator: VolumeReplicator,
 ) -> list[web.RouteDef]:
-    """Return the routes that only the local API serves. They are not exposed to other nodes through the tunnel."""
+    """Return the routes that only the local API serves, and that other nodes cannot reach through the tunnel."""
     operations = backup_service.backups
 
     def render_volume_metrics() -> bytes:

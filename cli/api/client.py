@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 USER_AGENT = "shoal"
 _UNKNOWN_ENDPOINT_MESSAGE = (
-    "this daemon does not know the command: it is not Shoal's, or of an earlier release, to be upgraded first"
+    "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
 )
 _MIN_CHUNK_SIZE = 1 << 16  # minimum bytes per chunk of a streamed body, except the last
 

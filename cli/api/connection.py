@@ -46,10 +46,10 @@ class Connection:
         """Return the next line without its terminator. Raises ConnectError on a premature EOF."""
         while b"\n" not in self._buffer:
             if len(self._buffer) > MAX_LINE_LENGTH:
-                raise ConnectError(f"the answer of {self._endpoint.url} is not HTTP: a line has no end")
+                raise ConnectError(f"invalid HTTP response from {self._endpoint.url}: line too long")
             data = self._receive(MAX_LINE_LENGTH)
             if not data:
-                raise ConnectError(f"{self._endpoint.url} closed the connection in the middle of an answer")
+                raise ConnectError(f"{self._endpoint.url} closed the connection before the response was complete")
             self._buffer += data
         line, _, self._buffer = self._buffer.partition(b"\n")
         return line.rstrip(b"\r")
@@ -61,7 +61,6 @@ class Connection:
             raise self._connection_error(error) from None
 
     def take_buffered(self) -> bytes:
-        """Return and clear the bytes that were buffered but not consumed."""
         data, self._buffer = self._buffer, b""
         return data
 
@@ -77,7 +76,7 @@ class Connection:
         self.close()
 
     def _connection_error(self, error: OSError) -> ConnectError:
-        return ConnectError(f"the connection to {self._endpoint.url} broke: {error.strerror or error}")
+        return ConnectError(f"lost connection to {self._endpoint.url}: {error.strerror or error}")
 
 
 def connect(endpoint: Endpoint) -> Connection:
@@ -92,7 +91,7 @@ def connect(endpoint: Endpoint) -> Connection:
         start = "systemctl start shoald" if os.path.isdir(_SYSTEMD_RUN_DIR) else "shoald"
         raise ConnectError(
             f"Cannot connect to the Shoal daemon at {endpoint.url}: {error.strerror or error}. Is shoald running? "
-            f"Start it with `{start}`, or name another daemon by -H or SHOAL_HOST"
+            f"Start it with `{start}`, or select another daemon with -H or SHOAL_HOST"
         ) from None
     return Connection(sock, endpoint)
 
@@ -126,7 +125,9 @@ def _wrap_tls(sock: socket.socket, host: str, tls: TlsConfig) -> socket.socket:
         return tls_context(tls).wrap_socket(sock, server_hostname=host)
     except (ssl.SSLError, OSError) as error:
         sock.close()
-        raise ConnectError(f"TLS with {host} failed: {error}. Check --tlscacert, --tlscert and --tlskey") from None
+        raise ConnectError(
+            f"TLS connection to {host} failed: {error}. Check --tlscacert, --tlscert and --tlskey"
+        ) from None
 
 
 def tls_context(tls: TlsConfig) -> ssl.SSLContext:

@@ -32,9 +32,9 @@ def decode(data: bytes) -> Any:
     try:
         value, end = _scan(text, 0)
     except StopIteration:
-        raise ValueError("no JSON") from None
+        raise ValueError("invalid JSON") from None
     if end != len(text):
-        raise ValueError("more than one JSON document")
+        raise ValueError("extra data after the JSON document")
     return value
 
 

@@ -25,7 +25,6 @@ class Response:
         self.headers = _read_headers(connection)
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the body in chunks as they arrive."""
         if self._method == "HEAD" or self.status in (101, 204, 304):
             return iter(())
         if "chunked" in self.headers.get("transfer-encoding", "").lower():
@@ -38,12 +37,11 @@ class Response:
         return b"".join(self.chunks())
 
     def json(self) -> Any:
-        """Return the decoded body, or None if it is empty."""
         data = self.read()
         try:
             return decode(data) if data.strip() else None
         except ValueError:
-            raise ApiError(self.status, f"the answer is not JSON: {data[:200]!r}") from None
+            raise ApiError(self.status, f"response is not valid JSON: {data[:200]!r}") from None
 
     def iter_json(self) -> Iterator[Any]:
         """Yield each JSON document of a streamed body as soon as it is complete."""
@@ -63,7 +61,6 @@ class Response:
                 yield document
 
     def raise_for_status(self) -> None:
-        """Raise ApiError with the daemon's message if the status is 400 or higher."""
         if self.status >= 400:
             try:
                 raise self._read_error()
@@ -94,7 +91,9 @@ def _parse_status_line(line: bytes) -> tuple[int, str]:
     version, _, rest = line.decode("latin-1").partition(" ")
     code, _, reason = rest.partition(" ")
     if not version.startswith("HTTP/1.") or not code.isdigit():
-        raise ConnectError(f"the daemon's answer is not HTTP: {line[:60]!r}. Does the address need TLS (--tlsverify)?")
+        raise ConnectError(
+            f"invalid HTTP response from the daemon: {line[:60]!r}. Does the daemon require TLS (--tlsverify)?"
+        )
     return int(code), reason
 
 
@@ -110,7 +109,7 @@ def _read_fixed_length(connection: Connection, length: int) -> Iterator[bytes]:
     while length:
         data = connection.read_some(min(length, 256 * 1024))
         if not data:
-            raise ConnectError(f"the daemon's answer ended {length} bytes too early")
+            raise ConnectError(f"incomplete response from the daemon: {length} bytes missing")
         length -= len(data)
         yield data
 

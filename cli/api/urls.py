@@ -13,7 +13,6 @@ _UNRESERVED = frozenset(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz01
 
 
 def quote(text: str, safe: bytes = b"") -> str:
-    """Percent-encode everything but unreserved characters and those in `safe`."""
     return "".join(chr(b) if b in _UNRESERVED or b in safe else f"%{b:02X}" for b in text.encode())
 
 
@@ -43,7 +42,7 @@ def with_query(path: str, query: Mapping[str, Any]) -> str:
 
 def _build_path(kind: str, name: str, action: str, safe: bytes) -> str:
     if not name.strip():
-        raise CliError(f"invalid name: an empty text names none of the {kind}")
+        raise CliError(f"invalid name or ID for {kind}: value is empty")
     path = f"/{kind}/{quote(name, safe)}"
     return f"{path}/{action}" if action else path
 

@@ -35,10 +35,7 @@ _MAX_DOCKERFILE_SIZE = 16 << 20
 
 
 class BuildContext(NamedTuple):
-    """Holds a build context as a tar stream (`body`) and the name of the Dockerfile in it.
-
-    `folder` is set only if the context consists of a single local directory.
-    """
+    """Holds a build context as a tar stream. `directory` is set only if the context is a single local directory."""
 
     body: Iterator[bytes]
     dockerfile: str
@@ -65,15 +62,15 @@ def open_context(
         text = _read_dockerfile(_require_piped_stdin("Dockerfile"))
     if os.path.isdir(location):
         directory = ContextDirectory(location, "" if text is not None else dockerfile, text)
-        return _context_from_directory(directory, extra)._replace(folder=None if extra else directory)
+        return _context_from_directory(directory, extra)._replace(directory=None if extra else directory)
     if checkout := clone_git_context(location, stack):
         return _context_from_directory(
             ContextDirectory(str(checkout), _dockerfile_in_repo(checkout, dockerfile) if text is None else "", text),
             extra,
         )
     if text is not None or extra:
-        what = "a Dockerfile beside its context is" if text is not None else "further folders are"
-        raise CliError(f"{what} possible only with a folder or a git repository as context")
+        what = "a Dockerfile outside the context requires" if text is not None else "additional build contexts require"
+        raise CliError(f"{what} a directory or git repository as the main context")
     if is_download_url(location):
         return _context_from_stream(stack.enter_context(_download(location)), dockerfile)
     if os.path.isfile(location):
@@ -99,7 +96,7 @@ def _context_from_stream(file: BinaryIO, dockerfile: str) -> BuildContext:
     """Read a context from a stream that holds either an archive or a bare Dockerfile."""
     head = file.read(_SNIFF_SIZE)
     if not head:
-        raise CliError("the context is empty: an archive or a Dockerfile is needed")
+        raise CliError("the build context is empty: expected a tar archive or a Dockerfile")
     if _is_archive(head):
         return BuildContext(chain([head], read_chunks(file)), dockerfile or "Dockerfile")
     if dockerfile:
@@ -108,7 +105,6 @@ def _context_from_stream(file: BinaryIO, dockerfile: str) -> BuildContext:
 
 
 def _read_dockerfile(file: BinaryIO, head: bytes = b"") -> bytes:
-    """Return `head` followed by the rest of the stream. Raises CliError if the Dockerfile is too large."""
     text = head + file.read(_MAX_DOCKERFILE_SIZE + 1 - len(head))
     if len(text) > _MAX_DOCKERFILE_SIZE:
         raise CliError(
@@ -121,7 +117,7 @@ def _read_dockerfile(file: BinaryIO, head: bytes = b"") -> bytes:
 def _context_from_archive(file: BinaryIO, path: str, dockerfile: str) -> BuildContext:
     head = file.read(_SNIFF_SIZE)
     if not _is_archive(head):
-        raise CliError(f"unable to prepare context: {path} is neither a folder nor a tar archive")
+        raise CliError(f"unable to prepare context: {path} is not a directory or a tar archive")
     return BuildContext(chain([head], read_chunks(file)), dockerfile or "Dockerfile")
 
 
@@ -132,7 +128,7 @@ def _is_archive(head: bytes) -> bool:
 
 def _require_piped_stdin(what: str) -> BinaryIO:
     if sys.stdin.isatty():
-        raise CliError(f"the {what} is read from standard input, but that is a terminal: redirect a file to it")
+        raise CliError(f"cannot read the {what} from STDIN because it is a terminal: redirect a file or use a pipe")
     return sys.stdin.buffer
 
 
@@ -144,7 +140,7 @@ def _parse_git_source(location: str) -> GitSource | None:
 
 
 def _clone(source: GitSource, target: Path) -> Path:
-    """Clone a repository, falling back to a full fetch if a shallow one fails, and return the context directory."""
+    """Clone a repository and return the context directory. Falls back to a full fetch if a shallow one fails."""
     try:
         failure, refs = _run_git(ls_remote_command(source, target))
         if not failure and _run_git_commands(fetch_commands(source, target, refs, whole=False)):
@@ -172,7 +168,7 @@ def _run_git(command: list[str]) -> tuple[str, str]:
         result = subprocess.run(command, env=user_git_environment(), capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise CliError(GIT_MISSING) from None
-    failure = result.stderr.strip() or f"git ended with exit code {result.returncode}"
+    failure = result.stderr.strip() or f"git exited with code {result.returncode}"
     return failure if result.returncode else "", result.stdout
 
 

@@ -18,7 +18,7 @@ TAR_END = bytes(2 * tarfile.BLOCKSIZE)  # tar end-of-archive marker
 
 class DockerfileNotFound(CliError):
     def __init__(self, path: str) -> None:
-        super().__init__(f"unable to prepare context: cannot find the Dockerfile {path}: name it by -f")
+        super().__init__(f"unable to prepare context: Dockerfile {path} not found: specify one with -f")
         self.path = path
 
 
@@ -81,7 +81,6 @@ class ContextDirectory:
                     raise CliError(f"cannot read {path}: {error.strerror or error}") from None
 
     def read_dockerfile(self) -> bytes:
-        """Return the Dockerfile's content. Raises CliError."""
         return (
             _read_file(os.path.join(self.root, self.dockerfile_name))
             if self._external_dockerfile is None
@@ -114,7 +113,6 @@ class ContextDirectory:
             raise CliError(error.message) from None
 
     def _walk(self, directory: str, prefix: str) -> Iterator[tuple[str, str]]:
-        """Yield (path, archive name) for each included entry, directories before their contents."""
         try:
             with os.scandir(directory) as scan:
                 entries = sorted(scan, key=lambda entry: entry.name)

@@ -19,11 +19,7 @@ IMAGE_CONTEXT_PREFIX = "docker-image://"
 
 
 class NamedContexts(NamedTuple):
-    """Holds a build's additional contexts.
-
-    `told` maps each name to the location sent to the daemon. `folders` holds the local directories, keyed by their path in the
-    archive.
-    """
+    """Holds a build's additional contexts: the location sent to the daemon by name, and local directories by archive path."""
 
     told: dict[str, str]
     folders: dict[str, ContextDirectory]
@@ -34,7 +30,8 @@ def parse_named_context(text: str) -> tuple[str, str]:
     name, _, location = text.partition("=")
     if not name or not location:
         raise ValueError(
-            f"invalid build context {text!r}: write NAME=PLACE, with a folder, a git repository or {IMAGE_CONTEXT_PREFIX}NAME"
+            f"invalid build context {text!r}: expected NAME=LOCATION, where LOCATION is a directory, a git "
+            f"repository or {IMAGE_CONTEXT_PREFIX}IMAGE"
         )
     return name, location
 
@@ -54,8 +51,7 @@ def open_named_contexts(contexts: Mapping[str, str], stack: ExitStack) -> NamedC
             locations[name] = location
         else:
             raise CliError(
-                f"the build context {name} at {location!r} is not there: name a folder, "
-                "a git repository, the http address of an archive, or "
-                f"{IMAGE_CONTEXT_PREFIX}NAME"
+                f"build context {name} not found at {location!r}: expected a directory, a git repository, the URL "
+                f"of an archive, or {IMAGE_CONTEXT_PREFIX}IMAGE"
             )
     return NamedContexts(locations, directories)

@@ -24,11 +24,7 @@ _MAX_SECRET_SIZE = 500 * 1024  # bytes, same limit as BuildKit
 
 
 class BuildSources(NamedTuple):
-    """Holds the inputs of a build.
-
-    `place` is the context location as the user gave it, `text` an inline Dockerfile, and `contexts` the additional contexts by
-    name.
-    """
+    """Holds the inputs of a build. `location` is the main context as the user gave it, `contexts` the additional ones by name."""
 
     place: str
     dockerfile: str = ""
@@ -91,9 +87,9 @@ def parse_secret(text: str) -> tuple[str, bytes]:
     id, path = fields.get("id", ""), fields.get("src") or fields.get("source") or ""
     kind, variable = fields.get("type", ""), fields.get("env", "")
     if kind not in ("", "file", "env"):
-        raise ValueError(f"invalid type {kind!r} of a secret in {text!r}: file or env")
+        raise ValueError(f"invalid secret type {kind!r} in {text!r}: must be file or env")
     if not id:
-        raise ValueError(f"invalid secret {text!r}: write id=NAME,src=FILE or id=NAME,env=VARIABLE")
+        raise ValueError(f"invalid secret {text!r}: expected id=NAME,src=FILE or id=NAME,env=VARIABLE")
     if kind == "env" and not variable:
         variable, path = path or id, ""
     if not (path or variable):
@@ -104,19 +100,18 @@ def parse_secret(text: str) -> tuple[str, bytes]:
 def _read_secret(id: str, path: str, variable: str) -> bytes:
     if variable:
         if variable not in os.environ:
-            raise ValueError(f"the variable {variable} for the secret {id!r} is not set")
+            raise ValueError(f"environment variable {variable} for secret {id!r} is not set")
         return os.environb[variable.encode()]
     try:
         with open(path, "rb") as file:
             data = file.read(_MAX_SECRET_SIZE + 1)
     except OSError as error:
-        raise ValueError(f"the secret {id!r} cannot be read from {path}: {error.strerror or error}") from None
+        raise ValueError(f"cannot read secret {id!r} from {path}: {error.strerror or error}") from None
     if len(data) > _MAX_SECRET_SIZE:
-        raise ValueError(f"the secret {id!r} is larger than {_MAX_SECRET_SIZE} bytes")
+        raise ValueError(f"secret {id!r} exceeds the limit of {_MAX_SECRET_SIZE} bytes")
     return data
 
 
 def secret_header(secrets: Iterable[tuple[str, bytes]]) -> dict[str, str]:
-    """Return the header that carries the build secrets, or {} if there are none."""
     encoded = {id: base64.b64encode(content).decode() for id, content in secrets}
     return {SECRETS_HEADER: base64.urlsafe_b64encode(json.dumps(encoded).encode()).decode()} if encoded else {}

@@ -29,7 +29,7 @@ def parse_ssh_agent(text: str) -> SshAgent:
     """Parse "default", "id=/path/to/socket" or "id=key,key". Raises ValueError."""
     id, _, paths = text.partition("=")
     if not id:
-        raise ValueError(f"invalid SSH agent {text!r}: write default, or ID=PATH with the path of a socket or a key")
+        raise ValueError(f"invalid SSH agent {text!r}: expected default, or ID=PATH with the path of a socket or key")
     return id, tuple(path for path in paths.split(",") if path)
 
 
@@ -48,9 +48,7 @@ def _agent_socket_path(id: str, paths: tuple[str, ...], stack: ExitStack) -> str
     """Return the path of the agent's socket, starting an agent if `paths` are key files."""
     if not paths:
         if not (path := os.environ.get("SSH_AUTH_SOCK")):
-            raise CliError(
-                f"there is no SSH agent for {id}: start one (SSH_AUTH_SOCK names it), or name a key by {id}=PATH"
-            )
+            raise CliError(f"no SSH agent for {id}: start one and set SSH_AUTH_SOCK, or specify a key with {id}=PATH")
         return path
     if len(paths) == 1 and Path(paths[0]).is_socket():
         return paths[0]
@@ -74,16 +72,14 @@ def _temporary_agent(keys: tuple[str, ...]) -> Iterator[str]:
                 start_new_session=True,
             )
         except FileNotFoundError:
-            raise CliError(
-                "keys for a build need the program ssh-agent: install the SSH client (openssh-client)"
-            ) from None
+            raise CliError("ssh-agent is required to use SSH keys in a build: install openssh-client") from None
         with process:
             assert process.stdin is not None
             assert process.stdout is not None
             assert process.stderr is not None
             if not process.stdout.readline():
                 stderr = process.stderr.read().decode(errors="replace").strip()
-                raise CliError(f"the key {', '.join(keys)} cannot be used: {stderr}")
+                raise CliError(f"cannot load SSH key {', '.join(keys)}: {stderr}")
             try:
                 yield path
             finally:

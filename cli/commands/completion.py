@@ -23,7 +23,7 @@ def completion(shell: str) -> None:
 
     completer = get_completion_class(shell)
     if completer is None:
-        raise CliError(f"no completion for {shell}: known are {', '.join(SHELLS)}")
+        raise CliError(f"unsupported shell {shell}: must be one of {', '.join(SHELLS)}")
     script = completer(click.Command("shoal"), {}, "shoal", COMPLETE_ENV_VAR)
     print(script.source_template % script.source_vars())
 

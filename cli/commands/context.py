@@ -51,7 +51,7 @@ def create(
 ) -> None:
     contexts.check_name(name)
     if name in contexts.list_contexts():
-        raise CliError(f'context "{name}" already exists: change it by `shoal context update`')
+        raise CliError(f'context "{name}" already exists: use `shoal context update` to change it')
     base = source or (endpoint or {}).get("from") or ""
     context = contexts.load(base) if base else _new_context(session)
     contexts.save(_updated_context(context, name, description, endpoint))
@@ -74,7 +74,7 @@ def update(description: str | None, endpoint: dict[str, str] | None, name: str) 
 @name_argument("CONTEXT")
 @grammar.argument("source", metavar="FILE|-")
 def import_(name: str, source: str) -> None:
-    """Takes what `shoal user create` and `docker context export` write."""
+    """Accepts files written by `shoal user create` and `docker context export`."""
     contexts.check_name(name)
     if name in contexts.list_contexts():
         raise CliError(f'context "{name}" already exists: remove it first, or choose another name')
@@ -119,7 +119,7 @@ def _resolve_existing_file(path: str) -> str:
 
 @command()
 @list_format_option
-@grammar.option("-q", "--quiet", is_flag=True, help="Show names only")
+@grammar.option("-q", "--quiet", is_flag=True, help="Only show context names")
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
     current = _active_context_name(session)
@@ -150,7 +150,7 @@ def _context_row(context: dict[str, Any], current: str) -> dict[str, Any]:
 
 def _default_context() -> dict[str, Any]:
     host = os.environ.get("SHOAL_HOST") or os.environ.get("DOCKER_HOST") or DEFAULT_HOST
-    description = "The environment's daemon, or the one of this machine"
+    description = "SHOAL_HOST, DOCKER_HOST or the local daemon"
     return {
         "Name": contexts.DEFAULT_CONTEXT,
         "Metadata": {"Description": description},
@@ -194,7 +194,7 @@ def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
 
 
 @command(usage="CONTEXT [CONTEXT...]")
-@grammar.option("-f", "--force", is_flag=True, help="Also remove the context that is in use")
+@grammar.option("-f", "--force", is_flag=True, help="Force the removal of a context in use")
 @names_argument("CONTEXT")
 def rm(force: bool, names: tuple[str, ...]) -> None:
     for context in names:

@@ -11,12 +11,13 @@ from cli.session import Session
 
 
 @command(examples=["shoal dashboard", "shoal --context prod dashboard", "shoal dashboard --no-browser --port 8080"])
-@grammar.option("--no-browser", is_flag=True, help="Only print the address")
-@grammar.option("--port", type=UINT, default=0, help="Port on 127.0.0.1 (default: a free one)")
+@grammar.option("--no-browser", is_flag=True, help="Print the URL without opening a browser")
+@grammar.option("--port", type=UINT, default=0, help="Port to listen on at 127.0.0.1 (default: a free port)")
 @grammar.pass_session
 def dashboard(session: Session, no_browser: bool, port: int) -> None:
-    """Opens the browser on a page that shows the cluster and changes it. This command serves the page, on 127.0.0.1 only, until Ctrl-C.
-    Its address is good for one browser, and for 5 minutes."""
+    """Serves a web interface for viewing and managing the cluster on 127.0.0.1 until you press Ctrl-C. The URL works in one browser
+    only and expires after 5 minutes.
+    """
     from cli.dashboard.runner import run_dashboard
 
     name = context_name(session.connection_options.context, session.connection_options.host)

@@ -22,21 +22,26 @@ from cli.show.files import read_stdin_text
         "shoal login tcp://manager.example.com:2376",
     ],
 )
-@grammar.option("-u", "--username", default="", help="User name")
+@grammar.option("-u", "--username", default="", help="Username")
 @grammar.option(
-    "-p", "--password", default="", help="Password or token; --password-stdin keeps it out of the shell's history"
+    "-p",
+    "--password",
+    default="",
+    help="Password or token; prefer --password-stdin, which keeps it out of the shell history",
 )
 @grammar.option("--password-stdin", is_flag=True, help="Read the password from standard input")
 @grammar.argument("server", required=False, default="")
 @grammar.pass_session
 def login(session: Session, username: str, password: str, password_stdin: bool, server: str) -> None:
-    """The account is kept in ~/.docker/config.json, or by the credential helper that is named there.
-
-    With tcp://HOST:PORT of a cluster's manager you sign in by its provider, in a browser. That makes a context, or renews it.
+    """Registry credentials are stored in ~/.docker/config.json, or by the credential helper configured there.
+    If SERVER is the tcp://HOST:PORT of a manager, you sign in to the cluster through its identity provider in a browser. This creates
+    or renews a context.
     """
     if server.startswith("tcp://"):
         if username or password or password_stdin:
-            raise grammar.UsageError("a cluster's provider asks for the account itself: leave it out")
+            raise grammar.UsageError(
+                "cluster login uses the identity provider: omit --username, --password and --password-stdin"
+            )
         from cli.oidc_login import sign_in
 
         sign_in(server, session.connection_options)
@@ -55,7 +60,8 @@ def login(session: Session, username: str, password: str, password_stdin: bool, 
     location = store.save(server, auth)
     if location.endswith(".json"):
         grammar.echo(
-            f"WARNING! The password is stored unencrypted in {location}. Name a credential helper there.", err=True
+            f"WARNING! Your password is stored unencrypted in {location}. Configure a credential helper to avoid this.",
+            err=True,
         )
     print(response.get("Status") or "Login Succeeded")
 
@@ -73,7 +79,7 @@ def logout(server: str) -> None:
 def prompt_credentials(
     username: str, password: str = "", *, password_stdin: bool, usual: Callable[[], str] = str
 ) -> tuple[str, str]:
-    """Return (username, password), prompting for missing values. `usual` supplies the username if the user just presses Enter."""
+    """Return (username, password), prompting for missing values."""
     if password_stdin and not username:
         raise grammar.UsageError("must provide --username with --password-stdin")
     if not username:
@@ -85,11 +91,11 @@ def prompt_credentials(
 
 def _prompt_username(prompt: str) -> str:
     if not sys.stdin.isatty():
-        raise CliError("cannot ask for the user name: standard input is no terminal; give --username")
+        raise CliError("cannot prompt for a username because STDIN is not a terminal: pass --username")
     return input(prompt).strip()
 
 
 def _prompt_password() -> str:
     if not sys.stdin.isatty():
-        raise CliError("cannot ask for the password: standard input is no terminal; give --password-stdin")
+        raise CliError("cannot prompt for a password because STDIN is not a terminal: pass --password-stdin")
     return getpass.getpass("Password: ")

@@ -31,17 +31,23 @@ _TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backup
     ],
 )
 @grammar.option(
-    "--as", "form", type=grammar.Choice(_RECEIVER_TYPES), help="What the server takes (default: as its address looks)"
+    "--as", "form", type=grammar.Choice(_RECEIVER_TYPES), help="Receiver type (default: inferred from the address)"
 )
 @grammar.option(
-    "--only", "topics", multiple=True, type=grammar.Choice(_TOPICS), help="Tell of this; repeatable (default: of all)"
+    "--only",
+    "topics",
+    multiple=True,
+    type=grammar.Choice(_TOPICS),
+    help="Only notify about this topic; repeatable (default: all topics)",
 )
-@grammar.option("--stack", "stacks", multiple=True, help="Tell only of this stack's services; repeatable")
-@grammar.option("--after", type=DURATION, help="Tell of faults that last so long (default 1m)")
-@grammar.option("--from", "sender", default="", metavar="MAILBOX", help="Who mail comes from")
-@grammar.option("--to", multiple=True, metavar="MAILBOX", help="Who gets mail; repeatable")
+@grammar.option("--stack", "stacks", multiple=True, help="Only notify about this stack's services; repeatable")
+@grammar.option(
+    "--after", type=DURATION, help="How long a problem must last before a notification is sent (default 1m)"
+)
+@grammar.option("--from", "sender", default="", metavar="MAILBOX", help="Email sender")
+@grammar.option("--to", multiple=True, metavar="MAILBOX", help="Email recipient; repeatable")
 @grammar.option("--password-file", default="", metavar="FILE",
-                help="File with the server's password or token; - for standard input")  # fmt: skip
+                help="Read the server's password or token from a file, or - for STDIN")  # fmt: skip
 @name_argument("NAME")
 @grammar.argument("address", metavar="ADDRESS|-")
 @grammar.pass_session
@@ -57,9 +63,11 @@ def add(
     to: tuple[str, ...],
     password_file: str,
 ) -> None:
-    """The addresses of webhooks are secrets, as passwords are: - reads them from standard input. They are stored encrypted."""
+    """Webhook URLs are secrets, like passwords: use - to read the address from STDIN. Both are stored encrypted."""
     if address == password_file == "-":
-        raise grammar.UsageError("standard input is either the address or the password: name a file for one of them")
+        raise grammar.UsageError(
+            "cannot read both the address and the password from STDIN: pass a file to --password-file"
+        )
     request = {
         "Name": name,
         "Address": read_input_text(address, "the address") if address == "-" else address,
@@ -78,11 +86,11 @@ def add(
 COLUMNS: Columns = {
     "ID": ("ID", lambda r: r["ID"]),
     "Name": ("NAME", lambda r: r["Spec"]["Name"]),
-    "Form": ("FORM", lambda r: r["Spec"]["Form"]),
+    "Form": ("TYPE", lambda r: r["Spec"]["Form"]),
     "Server": ("SERVER", lambda r: escape_controls(r["Server"])),
     "Topics": ("TOPICS", lambda r: ", ".join(r["Spec"]["Topics"]) or "all"),
     "Stacks": ("STACKS", lambda r: ", ".join(r["Spec"]["Stacks"]) or "all"),
-    "Faults": ("FAULTS", lambda r: str(len(r["Faults"]))),
+    "Faults": ("ALERTS", lambda r: str(len(r["Faults"]))),
     "Status": ("STATUS", format_retry_status),
     "CreatedAt": ("CREATED", lambda r: format_timestamp_age(r["CreatedAt"])),
 }
@@ -93,7 +101,7 @@ COLUMNS: Columns = {
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
-    """FAULTS are those that last at the moment."""
+    """ALERTS is the number of currently active alerts."""
     visible = ["Name", "Form", "Server", "Topics", "Stacks", "Faults", "Status"]
     print_list(session.client.get(f"/{_RECEIVERS_PATH}"), COLUMNS, visible, form=form, quiet="Name" if quiet else "")
 
@@ -109,6 +117,6 @@ def rm(session: Session, names: tuple[str, ...]) -> None:
 @name_argument("NAME")
 @grammar.pass_session
 def test(session: Session, name: str) -> None:
-    """Fails where the server does not take the message."""
+    """Fails if the server does not accept the notification."""
     response = session.client.post(object_path(_RECEIVERS_PATH, name, "test"))
-    print(escape_controls(f"{response['Node']} sent a message, and the server answered: {response['Answer']}"))
+    print(escape_controls(f"{response['Node']} sent a test notification; the server responded: {response['Answer']}"))

@@ -41,7 +41,7 @@ _CONFIG_COLUMNS = ["ID", "Name", "CreatedAt", "UpdatedAt"]
     usage="SECRET [FILE|-]",
     examples=["shoal secret create db-password ./password.txt", "openssl rand -hex 16 | shoal secret create key -"],
 )
-@field_option("Driver.Name", "-d", "--driver", help="Driver")
+@field_option("Driver.Name", "-d", "--driver", help="Secret driver")
 @field_list("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
 @field_option("Templating.Name", "--template-driver", help="Template driver")
 @name_argument("SECRET")
@@ -53,7 +53,7 @@ def secret_create(session: Session, /, name: str, source: str, **_: object) -> N
 
 @command(usage="CONFIG FILE|-", examples=["shoal config create nginx.conf ./nginx.conf"])
 @field_list("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
-@field_option("Templating.Name", "--template-driver", help="Template driver, golang")
+@field_option("Templating.Name", "--template-driver", help="Template driver (golang)")
 @name_argument("CONFIG")
 @grammar.argument("source", metavar="FILE|-")
 @grammar.pass_session
@@ -71,7 +71,7 @@ def _create_object(client: Client, kind: str, name: str, source: str) -> None:
 
 @command(usage="SECRET [SECRET...]")
 @format_option
-@grammar.option("--pretty", is_flag=True, help="Show a summary for people")
+@grammar.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
 @names_argument("SECRET")
 @grammar.pass_session
 def secret_inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
@@ -82,7 +82,7 @@ def secret_inspect(session: Session, form: str, pretty: bool, names: tuple[str, 
 
 @command(usage="CONFIG [CONFIG...]")
 @format_option
-@grammar.option("--pretty", is_flag=True, help="Show a summary for people, with the content")
+@grammar.option("--pretty", is_flag=True, help="Print the information and content in a human-friendly format")
 @names_argument("CONFIG")
 @grammar.pass_session
 def config_inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:

@@ -15,9 +15,9 @@ if TYPE_CHECKING:
 
 LOCAL_CA_PATH = "/shoal/v1/web/authority"
 COLUMNS: Columns = {
-    "Store": ("STORE", lambda one: one.store),
-    "Place": ("PLACE", lambda one: one.place),
-    "Status": ("STATUS", lambda one: one.trouble or one.done),
+    "Store": ("STORE", lambda result: result.store),
+    "Place": ("LOCATION", lambda result: result.path),
+    "Status": ("STATUS", lambda result: result.error or result.status),
 }
 
 
@@ -29,30 +29,37 @@ COLUMNS: Columns = {
         "shoal web trust --remove",
     ]
 )
-@grammar.option("--remove", is_flag=True, help="Trust it no more, nor any earlier one")
-@grammar.option("--print", "show", is_flag=True, help="Only print the certificate, to bring it to another machine")
+@grammar.option("--remove", is_flag=True, help="Remove the CA certificate, and any earlier ones, from the trust stores")
+@grammar.option(
+    "--print", "show", is_flag=True, help="Only print the CA certificate, for example to install it on another machine"
+)
 @list_format_option
 @grammar.pass_session
 def trust(session: Session, remove: bool, show: bool, form: str) -> None:
-    """Names below localhost and internal have certificates of the node's own authority, which can sign no others. This adds it to the
-    system's store, for which root is needed, and to those of Chromium and Firefox. Exit code 1: a store could not be changed."""
+    """Certificates for *.localhost and *.internal are issued by the node's local CA, which cannot sign other names.
+
+    This command adds the CA to the system trust store (requires root) and to the Chromium and Firefox stores. Exits with 1 if a store
+    could not be updated.
+    """
     from cli.trust.browsers import find_browser_owner, find_browser_stores
     from cli.trust.stores import ADDED, REMOVED
     from cli.trust.system import find_system_store
 
     if remove and show:
-        raise CliError("--remove and --print exclude each other")
+        raise CliError("--remove and --print are mutually exclusive")
     pem = "" if remove else _fetch_ca_certificate(session)
     if show:
         print(pem, end="")
         return
     stores: list[TrustStore] = [*filter(None, [find_system_store()]), *find_browser_stores(find_browser_owner())]
     if not stores:
-        raise CliError("no store of certificates is known here: install ca-certificates, or start your browser once")
+        raise CliError(
+            "no trust store found: install ca-certificates, or start your browser once to create its profile"
+        )
     results = [store.remove() if remove else store.add(pem) for store in stores]
     print_list(results, COLUMNS, [*COLUMNS], form=form)
     if not form and any(result.done in (ADDED, REMOVED) for result in results):
-        grammar.echo("Browsers that are open have to be started again.", err=True)
+        grammar.echo("Restart any open browsers for the change to take effect.", err=True)
     if any(result.trouble for result in results):
         raise SilentExit(1)
 

@@ -22,16 +22,17 @@ from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
 
 _USERS_PATH = "shoal/v1/cluster/users"
-_ROLE_OPTION = grammar.option("--role", default="", metavar="ROLE", help="admin, deploy, view or metrics")
+_ROLE_OPTION = grammar.option("--role", default="", metavar="ROLE", help="Role: admin, deploy, view or metrics")
 _STACK_OPTION = grammar.option(
-    "--stack", "stacks", multiple=True, help="A stack that the role deploy is for; repeatable"
+    "--stack", "stacks", multiple=True, help="Stack that a user with the deploy role can manage; repeatable"
 )
 _WEB_OPTION = grammar.option(
-    "--web", multiple=True, metavar="HOST", help="A web address for these stacks, as *.shop.example.com; repeatable"
+    "--web",
+    multiple=True,
+    metavar="HOST",
+    help="Hostname that these stacks can use (e.g. *.shop.example.com); repeatable",
 )
-_EXPIRES_OPTION = grammar.option(
-    "--expires", type=DURATION, help="How long it is good (default 8760h, which is a year)"
-)
+_EXPIRES_OPTION = grammar.option("--expires", type=DURATION, help="Validity period (default 8760h, one year)")
 _CREDENTIAL_OPTIONS = option_group(
     grammar.option("--token", is_flag=True, help="Print a token instead of writing a context with a certificate"),
     _EXPIRES_OPTION,
@@ -40,10 +41,10 @@ _CREDENTIAL_OPTIONS = option_group(
         "--output",
         default="",
         metavar="FILE",
-        help="File of the context (default NAME.dockercontext); - for standard output",
+        help="Context file to write, or - for STDOUT (default NAME.dockercontext)",
     ),
     grammar.option(
-        "--host", "address", default="", metavar="tcp://HOST:PORT", help="Where the user reaches a manager's node"
+        "--host", "address", default="", metavar="tcp://HOST:PORT", help="Manager address that the user connects to"
     ),
 )
 
@@ -65,9 +66,9 @@ _CREDENTIAL_OPTIONS = option_group(
 def create(
     session: Session, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...], **credential: Any
 ) -> None:
-    """The context has the user's key: send it by a safe way, and delete the file. Roles are in docs/security.md."""
+    """The context file contains the user's private key: transfer it securely, then delete it. See docs/security.md for the roles."""
     if not role:
-        raise CliError("--role is missing: it is admin, deploy, view or metrics")
+        raise CliError("--role is required: must be admin, deploy, view or metrics")
     request = {"Name": name, "Role": role, "Stacks": [*stacks], **({"Web": [*web]} if web else {})}
     _issue_credential(session.client, f"/{_USERS_PATH}", request, name, **credential)
 
@@ -77,7 +78,7 @@ def create(
 @name_argument("NAME")
 @grammar.pass_session
 def renew(session: Session, name: str, **credential: Any) -> None:
-    """Gives the user another certificate, or with --token another token. The one before is good for nothing from then on."""
+    """Issues a new certificate, or a new token with --token. The previous one is revoked."""
     _issue_credential(session.client, object_path(_USERS_PATH, name, "renew"), {}, name, **credential)
 
 
@@ -95,7 +96,7 @@ def _issue_credential(
         request["Expires"] = expires // 10**9
     if token:
         if output or address:
-            raise grammar.UsageError("--output and --host are for contexts: leave them out with --token")
+            raise grammar.UsageError("--output and --host cannot be combined with --token")
         print(client.post(path, request)["Token"])
         return
     host = address or _remote_address(client)
@@ -108,7 +109,9 @@ def _issue_credential(
     files = {"ca": response["Roots"].encode(), "cert": response["Certificate"].encode(), "key": key.encode()}
     _write_context_file(target, pack_context(user, host, f"User {user} of a Shoal cluster", files))
     if target != "-":
-        print(f"{target} is the context of user {user} until {response['Until'][:10]}. Import it where the user works:")
+        print(
+            f"Wrote the context for user {user} to {target} (valid until {response['Until'][:10]}). Import it on the user's machine:"
+        )
         print(f"  docker context import {user} {target}")
 
 
@@ -117,8 +120,8 @@ def _remote_address(client: Client) -> str:
     host = client.get("/shoal/v1/address")["Host"]
     if not host:
         raise CliError(
-            "users could not reach this node: start it with --hosts tcp://0.0.0.0:2376 beside its UNIX socket, "
-            "or say by --host where they reach another manager's node"
+            "this node does not accept remote connections: start it with --hosts tcp://0.0.0.0:2376 in addition to "
+            "its UNIX socket, or pass --host with the address of another manager"
         )
     return str(host)
 
@@ -126,7 +129,7 @@ def _remote_address(client: Client) -> str:
 def _check_output_path(path: str) -> None:
     """Validate the output path before credentials are issued, so that the key is not lost. Raises CliError."""
     if path != "-" and (os.path.isdir(path) or not os.path.isdir(os.path.dirname(path) or ".")):
-        raise CliError(f"cannot write {path}: the name of a file in an existing folder is needed")
+        raise CliError(f"cannot write {path}: must be a file in an existing directory")
 
 
 def _write_context_file(path: str, data: bytes) -> None:
@@ -141,7 +144,9 @@ def _write_context_file(path: str, data: bytes) -> None:
             os.fchmod(descriptor, 0o600)
             file.write(data)
     except OSError as error:
-        raise CliError(f"cannot write {path}: {error.strerror or error}. Repeat it by `shoal user renew`") from None
+        raise CliError(
+            f"cannot write {path}: {error.strerror or error}. Run `shoal user renew` to issue a new context"
+        ) from None
 
 
 @command(
@@ -154,11 +159,11 @@ def _write_context_file(path: str, data: bytes) -> None:
 @name_argument("NAME")
 @grammar.pass_session
 def update(session: Session, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...]) -> None:
-    """The stacks and web addresses that are given replace those of before. What the user has open is cut."""
+    """The given stacks and hostnames replace the previous ones. The user's open connections are closed."""
     fields: dict[str, Any] = {"Role": role, "Stacks": [*stacks], "Web": [*web]}
     request = {field: value for field, value in fields.items() if value}
     if not request:
-        raise grammar.UsageError("nothing to change: give --role, --stack or --web")
+        raise grammar.UsageError("nothing to update: pass --role, --stack or --web")
     session.client.post(object_path(_USERS_PATH, name, "update"), request)
     print(name)
 
@@ -172,7 +177,7 @@ TOKEN_COLUMNS: Columns = {
     "Name": ("NAME", lambda t: escape_controls(t["Name"])),
     "Kind": ("KIND", lambda t: t["Kind"]),
     "CreatedAt": ("CREATED", _timestamp_column("CreatedAt")),
-    "Until": ("UNTIL", _timestamp_column("Until")),
+    "Until": ("EXPIRES", _timestamp_column("Until")),
     "UsedAt": ("LAST USED", lambda t: format_timestamp_age(t["UsedAt"]) if "UsedAt" in t else "never"),
 }
 
@@ -185,9 +190,13 @@ TOKEN_COLUMNS: Columns = {
         "shoal user tokens ci --revoke 5d41402abc4b",
     ],
 )
-@grammar.option("--add", "added", default="", metavar="TOKEN-NAME", help="Print a further token, which has this name")
+@grammar.option(
+    "--add", "added", default="", metavar="TOKEN-NAME", help="Create and print an additional token with this name"
+)
 @_EXPIRES_OPTION
-@grammar.option("--revoke", "revoked", multiple=True, metavar="ID", help="End the one with this id; repeatable")
+@grammar.option(
+    "--revoke", "revoked", multiple=True, metavar="ID", help="Revoke the credential with this ID; repeatable"
+)
 @list_format_option
 @quiet_option
 @name_argument("NAME")
@@ -195,12 +204,12 @@ TOKEN_COLUMNS: Columns = {
 def tokens(
     session: Session, name: str, added: str, expires: int | None, revoked: tuple[str, ...], form: str, quiet: bool
 ) -> None:
-    """Lists all by which the user signs in: tokens, the certificate of a context, and pages of the dashboard."""
+    """Lists all of the user's credentials: tokens, the context certificate and dashboard sessions."""
     path = object_path(_USERS_PATH, name, "tokens")
     if added and revoked:
         raise grammar.UsageError("--add and --revoke are mutually exclusive")
     if expires is not None and not added:
-        raise grammar.UsageError("--expires is for --add")
+        raise grammar.UsageError("--expires requires --add")
     if added:
         request = {"Name": added, **({} if expires is None else {"Expires": expires // 10**9})}
         print(session.client.post(path, request)["Token"])
@@ -216,8 +225,8 @@ COLUMNS: Columns = {
     "Name": ("NAME", lambda u: u["Spec"]["Name"]),
     "Role": ("ROLE", lambda u: u["Spec"]["Role"]),
     "Stacks": ("STACKS", lambda u: escape_controls(", ".join(u["Spec"]["Stacks"]))),
-    "Certificate": ("CERTIFICATE UNTIL", lambda u: u.get("CertificateUntil", "")[:10]),
-    "Token": ("TOKEN UNTIL", lambda u: u.get("TokenUntil", "")[:10]),
+    "Certificate": ("CERTIFICATE EXPIRES", lambda u: u.get("CertificateUntil", "")[:10]),
+    "Token": ("TOKEN EXPIRES", lambda u: u.get("TokenUntil", "")[:10]),
     "CreatedAt": ("CREATED", lambda u: format_timestamp_age(u["CreatedAt"])),
 }
 
@@ -243,5 +252,5 @@ def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
 @names_argument("NAME")
 @grammar.pass_session
 def rm(session: Session, names: tuple[str, ...]) -> None:
-    """Takes effect on all managers within a second, and cuts what the users have open."""
+    """Takes effect on all managers within a second and closes the users' open connections."""
     for_each_name(names, lambda user: session.client.delete(object_path(_USERS_PATH, user)))

@@ -22,14 +22,16 @@ COLUMNS: Columns = {
     "Address": ("ADDRESS", lambda a: a.get("Shown") or a["URL"]),
     "Service": ("SERVICE", lambda a: a["Service"]),
     "Port": ("PORT", lambda a: str(a["Port"] or "")),
-    "Certificate": ("CERTIFICATE", lambda a: f"until {a['Until'][:10]}" if a["Until"] else ""),
+    "Certificate": ("CERTIFICATE", lambda a: f"expires {a['Until'][:10]}" if a["Until"] else ""),
     "Status": ("STATUS", lambda a: _format_route_status(a)),
 }
 
 
 def labels_option(*flags: str) -> Decorator:
     return grammar.option(
-        *flags, type=grammar.Choice(["traefik", "none"]), help="Labels of Traefik give addresses, too"
+        *flags,
+        type=grammar.Choice(["traefik", "none"]),
+        help="Also create routes from Traefik labels (traefik), or ignore them (none)",
     )
 
 
@@ -47,7 +49,7 @@ def _format_route_status(route: dict[str, Any]) -> str:
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
-    """PORT is the one of the service's tasks. STATUS says what is wrong."""
+    """PORT is the port that the service's tasks listen on. STATUS lists any errors."""
     print_list(session.client.get(WEB_PATH), COLUMNS, [*COLUMNS], form=form, quiet="Address" if quiet else "")
 
 
@@ -58,7 +60,7 @@ def ls(session: Session, form: str, quiet: bool) -> None:
 @name_argument("ADDRESS")
 @grammar.pass_session
 def renew(session: Session, name: str) -> None:
-    """Also tries at once again what failed: after a change of DNS, for example."""
+    """Also retries a failed request immediately, for example after you fix a DNS record."""
     session.client.post(f"{WEB_PATH}/renew", name=name.partition("/")[0])
 
 
@@ -70,19 +72,27 @@ def renew(session: Session, name: str) -> None:
         "shoal web update --trusted 10.1.0.0/16",
     ],
 )
-@grammar.option("--acme", "directory", metavar="URL", help="Directory of the authority (default Let's Encrypt's)")
-@grammar.option("--acme-roots", "roots", metavar="FILE", help="Certificates by which the authority's server is known")
-@grammar.option("--email", help="Where the authority may write to")
-@grammar.option("--profile", help="Kind of certificates, as the authority names it: shortlived, for example")
-@grammar.option("--account", "binding", metavar="ID", help="Account at the authority, where it asks for one")
-@grammar.option("--account-key-file", "key", metavar="FILE", help="File with that account's key; - for standard input")
+@grammar.option("--acme", "directory", metavar="URL", help="ACME directory URL (default Let's Encrypt)")
+@grammar.option("--acme-roots", "roots", metavar="FILE", help="Root certificates for verifying the ACME server")
+@grammar.option("--email", help="Contact email for the ACME account")
+@grammar.option("--profile", help="ACME certificate profile (e.g. shortlived)")
 @grammar.option(
-    "--dns", metavar="PROVIDER|PATH", help="Prove names by DNS: a provider, or a program on managers' nodes"
+    "--account", "binding", metavar="ID", help="External account binding (EAB) key ID, if the CA requires one"
 )
-@grammar.option("--dns-file", "dns_file", metavar="FILE", help="File with what that needs, as lines name=value")
+@grammar.option("--account-key-file", "key", metavar="FILE", help="Read the EAB key from a file, or - for STDIN")
+@grammar.option(
+    "--dns",
+    metavar="PROVIDER|PATH",
+    help="Use the DNS-01 challenge with this DNS provider, or with a program on the manager nodes",
+)
+@grammar.option(
+    "--dns-file", "dns_file", metavar="FILE", help="File with the DNS provider's settings, one name=value per line"
+)
 @grammar.option("--trusted", multiple=True, metavar="NETWORK",
-                help="Proxies in front, which say who the client is; repeatable")  # fmt: skip
-@grammar.option("--proxy-protocol", type=grammar.Choice(["on", "off"]), help="They say it by the PROXY protocol")
+                help="Network of trusted upstream proxies that report the client address; repeatable")  # fmt: skip
+@grammar.option(
+    "--proxy-protocol", type=grammar.Choice(["on", "off"]), help="Whether trusted proxies use the PROXY protocol"
+)
 @labels_option("--labels", "--web-labels")
 @grammar.pass_session
 def update(
@@ -99,14 +109,14 @@ def update(
     proxy_protocol: str | None,
     labels: str | None,
 ) -> None:
-    """Without flags, shows what is set. An empty value takes a setting away."""
+    """Without options, shows the current settings. An empty value clears a setting."""
     changes = {
         "Directory": directory,
-        "Roots": read_input_text(roots, "the authority's certificates") if roots else roots,
+        "Roots": read_input_text(roots, "the ACME root certificates") if roots else roots,
         "Email": email,
         "Profile": profile,
         "Binding": binding,
-        "BindingKey": read_input_text(key, "the account's key") if key else None,
+        "BindingKey": read_input_text(key, "the EAB key") if key else None,
         "DNS": dns,
         "DNSSettings": dict(map(parse_pair, read_lines(dns_file))) if dns_file else None,
         "Trusted": [network for network in trusted if network] if trusted else None,

@@ -37,7 +37,6 @@ def warn_unset_variable(name: str, location: str) -> None:
 
 
 def raise_compose_errors(errors: Sequence[ComposeError], file: Compose, exit_code: int = 1) -> None:
-    """Raise a CliError that lists all `errors`, if there are any."""
     if errors:
         raise CliError("\n".join(file.format_error(error) for error in errors), exit_code)
 

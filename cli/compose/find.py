@@ -108,7 +108,7 @@ def _find_compose_files(options: ProjectOptions, shell: Mapping[str, str]) -> li
         parent = os.path.dirname(directory)
         if parent == directory:
             raise CliError(
-                f"no compose file here or above: write {_BASE_FILE_NAMES[0]}, or name another file by -f",
+                f"no compose file found in this directory or its parents: create {_BASE_FILE_NAMES[0]}, or specify a file with -f",
                 EXIT_NO_COMPOSE_FILE,
             )
         directory = parent
@@ -150,7 +150,10 @@ def stack_name(name: str, source: str) -> str:
 
 def _validate_project_name(name: str) -> str:
     if not re.fullmatch(r"[a-zA-Z0-9][a-zA-Z0-9_-]*", name):
-        raise CliError(f"invalid project name {name!r}: name the project by -p, with letters, digits, - and _")
+        raise CliError(
+            f"invalid project name {name!r}: pass -p with a name that starts with a letter or digit and contains "
+            "only letters, digits, - and _"
+        )
     return name
 
 
@@ -164,7 +167,6 @@ def service_profiles(compose: Compose, names: Iterable[str]) -> list[str]:
 
 
 def apply_scale_overrides(compose: Compose, scales: Iterable[tuple[str, int]]) -> Compose:
-    """Override the replica counts of the given services. Raises CliError."""
     services = dict(compose["services"])
     for name, replicas in scales:
         service = _require_service(compose, name)
@@ -188,5 +190,5 @@ def with_dependencies(compose: Compose, names: Iterable[str]) -> Sequence[str]:
 
 def _require_service(compose: Compose, name: str) -> dict[str, Any]:
     if name not in compose["services"]:
-        raise CliError(f"no such service: {name}. The file has {', '.join(sorted(compose['services']))}")
+        raise CliError(f"no such service: {name} (available: {', '.join(sorted(compose['services']))})")
     return compose["services"][name]

@@ -36,8 +36,7 @@ def _walk(source: str, name: str) -> Iterator[tuple[str, str]]:
 
 def tar_member(archive: tarfile.TarFile, path: str, name: str, *, owner: bool = True) -> Iterator[bytes]:
     """Yield the tar entry of one file, or nothing for a socket. `archive` tracks hard links. Raises OSError.
-
-    Without `owner`, the entry belongs to root and its mtime is truncated to seconds, as in Docker's client. The local user should
+    Without `keep_owner`, the entry belongs to root and its mtime is truncated to seconds, as in Docker's client. The local user should
     own nothing in an image, and a fractional mtime would cost an extra header per file.
     """
     if stat.S_ISSOCK(os.lstat(path).st_mode):
@@ -78,6 +77,6 @@ def _read_range(path: str, fd: int, position: int, end: int) -> Iterator[bytes]:
     while position < end:
         chunk = os.pread(fd, min(end - position, CHUNK_SIZE), position)
         if not chunk:
-            raise CliError(f"cannot read {path}: it became shorter while it was copied")
+            raise CliError(f"cannot read {path}: the file was truncated during the copy")
         position += len(chunk)
         yield chunk

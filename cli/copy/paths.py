@@ -25,14 +25,14 @@ class CopyPath(NamedTuple):
 
 
 class PathKind(NamedTuple):
-    """Records whether a path exists and whether it is a directory (`folder`)."""
+    """Records whether a path exists and whether it is a directory."""
 
     exists: bool
     folder: bool = False
 
 
 class CopyDestination(NamedTuple):
-    """Names the directory (`folder`) and `name` to copy to. An empty name puts the source's contents directly in the directory."""
+    """Names the directory and file name to copy to. An empty name puts the source's contents directly in the directory."""
 
     folder: str
     name: str
@@ -57,9 +57,9 @@ def resolve_destination(source: str, is_dir: bool, target: str, kind: PathKind) 
     if kind.exists and kind.folder:
         return CopyDestination(clean, "" if is_dir and is_contents_only(source) else base_name(source))
     if kind.exists and is_dir:
-        raise CliError(f"cannot copy a folder over the file {target}")
+        raise CliError(f"cannot overwrite file {target} with a directory")
     if not is_dir and target.endswith("/"):
-        raise CliError(f"the folder {target} does not exist" if not kind.exists else f"{target} is not a folder")
+        raise CliError(f"directory {target} does not exist" if not kind.exists else f"{target} is not a directory")
     return CopyDestination(os.path.dirname(clean) or ".", os.path.basename(clean))
 
 

@@ -41,7 +41,7 @@ def _parse_stat_header(response: Response) -> PathStat:
     try:
         raw = json.loads(base64.b64decode(response.headers["x-docker-container-path-stat"]))
     except (KeyError, ValueError):
-        raise CliError("the daemon did not say what is at the path") from None
+        raise CliError("the daemon's response has no valid X-Docker-Container-Path-Stat header") from None
     return PathStat(int(raw["mode"]), raw.get("linkTarget") or "")
 
 
@@ -57,7 +57,7 @@ def resolve_container_target(client: Client, target: CopyPath) -> tuple[CopyPath
         if not stat.mode & _MODE_SYMLINK:
             return target, PathKind(exists=True, folder=stat.is_dir)
         target = _resolve_link(target, stat.link)
-    raise CliError(f"too many links at {target.path}")
+    raise CliError(f"too many levels of symbolic links: {target.path}")
 
 
 def follow_source_link(client: Client, source: CopyPath) -> CopyPath:
@@ -78,7 +78,6 @@ def download_archive(client: Client, source: CopyPath, *, sparse: bool = False) 
 
 
 def upload_archive(client: Client, container: str, directory: str, archive: Iterable[bytes], *, owners: bool) -> None:
-    """Upload an archive and extract it into a directory of the container."""
     query: dict[str, Any] = {"path": directory, "noOverwriteDirNonDir": True, "copyUIDGID": owners or None}
     path = object_path("containers", container, "archive")
     with client.stream("PUT", path, query=query, body=archive, kind="application/x-tar") as response:

@@ -45,12 +45,12 @@ class ChunkReader(io.RawIOBase):
 def extract_tar(chunks: Iterator[bytes], dest: CopyDestination, *, owners: bool = False) -> None:
     """Extract an archive, renaming its root to the destination's name. `owners` preserves user and group IDs."""
     if not os.path.isdir(dest.folder):
-        raise CliError(f"the folder {dest.folder} does not exist")
+        raise CliError(f"directory {dest.folder} does not exist")
     try:
         with tarfile.open(fileobj=ChunkReader(chunks), mode="r|") as archive:
             _TarExtractor(archive, dest, owners).run()
     except tarfile.TarError as error:
-        raise CliError(f"the container's archive is broken: {error}") from None
+        raise CliError(f"invalid archive from the container: {error}") from None
     except OSError as error:
         raise CliError(f"cannot write {error.filename or dest.folder}: {error.strerror or error}") from None
 
@@ -89,28 +89,28 @@ class _TarExtractor:
         """Replace the first path component with the destination name."""
         parts = [part for part in name.split("/")[1:] if part not in ("", ".")]
         if ".." in parts or name.startswith("/"):
-            raise CliError(f"the container's archive is unsafe: {name!r} leaves its folder")
+            raise CliError(f"unsafe archive from the container: {name!r} is outside the destination directory")
         return "/".join([self._name, *parts] if self._name else parts)
 
     def _extract(self, member: tarfile.TarInfo) -> None:
         target = os.path.join(self._root, member.name)
         self._check_within_root(os.path.dirname(target), member.name)
         if member.isdev() and not member.isfifo():
-            raise CliError(f"cannot copy {member.name}: it is a device")
+            raise CliError(f"cannot copy {member.name}: device files are not supported")
         if member.isdir():
             self._make_directory(target, member)
             return
         if member.islnk():
             self._check_within_root(os.path.join(self._root, member.linkname), member.name)
         if os.path.isdir(target) and not os.path.islink(target):
-            raise CliError(f"cannot overwrite the folder {target} by a file")
+            raise CliError(f"cannot overwrite directory {target} with a file")
         with suppress(FileNotFoundError):
             os.unlink(target)
         self._archive.extract(member, self._root, numeric_owner=True)
 
     def _make_directory(self, target: str, member: tarfile.TarInfo) -> None:
         if os.path.islink(target) or (os.path.exists(target) and not os.path.isdir(target)):
-            raise CliError(f"cannot overwrite {target}, which is no folder, by a folder")
+            raise CliError(f"cannot overwrite non-directory {target} with a directory")
         os.makedirs(target, mode=0o700, exist_ok=True)
         self._directories.append(member)
 
@@ -126,4 +126,4 @@ class _TarExtractor:
     def _check_within_root(self, path: str, name: str) -> None:
         real = os.path.realpath(path)
         if real != self._root and not real.startswith(self._root.rstrip("/") + "/"):
-            raise CliError(f"the container's archive is unsafe: {name!r} leads out of {self._root} through a link")
+            raise CliError(f"unsafe archive from the container: {name!r} escapes {self._root} through a link")

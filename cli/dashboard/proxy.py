@@ -51,7 +51,6 @@ class DaemonProxy:
             raise self._unavailable_error(error) from None
 
     async def _forward_websocket(self, request: web.Request) -> web.StreamResponse:
-        """Relay messages between a WebSocket to the browser and one to the daemon."""
         try:
             upstream = await self._session.ws_connect(
                 self._upstream_url(request), max_msg_size=0, compress=0 if self._endpoint.path else 15
@@ -59,7 +58,7 @@ class DaemonProxy:
         except aiohttp.WSServerHandshakeError as error:
             # Status 200 means that this path is not a WebSocket endpoint.
             raise error_from_status(
-                max(error.status, 400), f"the daemon opens no web socket here (status {error.status})"
+                max(error.status, 400), f"the daemon rejected the WebSocket upgrade (status {error.status})"
             ) from None
         except (aiohttp.ClientError, OSError) as error:
             raise self._unavailable_error(error) from None
@@ -83,7 +82,7 @@ class DaemonProxy:
 
     def _unavailable_error(self, error: Exception) -> Unavailable:
         reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-        return Unavailable(f"the daemon at {self._endpoint.url} does not answer: {reason}")
+        return Unavailable(f"the daemon at {self._endpoint.url} is unreachable: {reason}")
 
 
 @asynccontextmanager
@@ -92,7 +91,7 @@ async def open_daemon_proxy(endpoint: Endpoint) -> AsyncIterator[DaemonProxy]:
     try:
         context = tls_context(endpoint.tls) if endpoint.tls else False
     except (ssl.SSLError, OSError) as error:
-        raise ConnectError(f"TLS with {endpoint.host} failed: {error}. Check the context's certificates") from None
+        raise ConnectError(f"TLS setup for {endpoint.host} failed: {error}. Check the context's certificates") from None
     connector = (
         aiohttp.UnixConnector(endpoint.path, limit=0) if endpoint.path else aiohttp.TCPConnector(ssl=context, limit=0)
     )

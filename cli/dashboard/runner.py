@@ -48,7 +48,7 @@ def _fetch_session_info(client: Client) -> Json:
         if error.status != 404:
             raise
         raise CliError(
-            "this daemon knows no dashboard: it is not Shoal's, or of an earlier release, to be upgraded first"
+            "the dashboard is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
         ) from None
     return info
 
@@ -64,7 +64,9 @@ async def _serve(
             daemon, BrowserAuth(), files, session, partial(complete_deployment, DeployNode(client))
         )
         async with server.open(port) as url:
-            echo(f"The dashboard of {session['server']} is at\n\n    {url}\n\nfor one browser. Ctrl-C ends it.")
+            echo(
+                f"Dashboard for {session['server']}:\n\n    {url}\n\nThe URL works in one browser only. Press Ctrl-C to stop."
+            )
             if browser:
                 open_browser(url)
             await stopped.wait()

@@ -28,8 +28,7 @@ from common.web.dashboard import PREFIX, TICKET_PATH
 
 _LISTEN_ADDRESS = "127.0.0.1"
 _TICKET_EXPIRED_MESSAGE = (
-    "This address was good once, and for a few minutes. "
-    "End `shoal dashboard` with Ctrl-C, and start it again for another one."
+    "This link has expired or was already used. Stop `shoal dashboard` with Ctrl-C and run it again to get a new one."
 )
 
 Json = dict[str, Any]
@@ -76,9 +75,7 @@ class DashboardServer:
                 await web.TCPSite(runner, _LISTEN_ADDRESS, port, backlog=http.BACKLOG).start()
             except (OSError, OverflowError) as error:
                 reason = os.strerror(error.errno) if isinstance(error, OSError) and error.errno else error
-                raise CliError(
-                    f"cannot listen on port {port} of {_LISTEN_ADDRESS}: {reason}. Choose another --port"
-                ) from None
+                raise CliError(f"cannot listen on {_LISTEN_ADDRESS}:{port}: {reason}. Choose another --port") from None
             host, bound_port = runner.addresses[0]
             yield f"http://{host}:{bound_port}{PREFIX}/#/enter?ticket={self._auth.ticket}"
         finally:
@@ -108,7 +105,7 @@ class DashboardServer:
         async def checked(request: web.Request) -> web.StreamResponse:
             origin_checks.check_origin(request.headers)
             if not self._auth.is_valid_session(self._session_token(request)):
-                raise Unauthorized("this browser is not known here: open the address that `shoal dashboard` prints")
+                raise Unauthorized("this browser is not signed in: open the URL printed by `shoal dashboard`")
             return await handler(request)
 
         return checked

@@ -13,9 +13,8 @@ NEVER_SYNCED = -1  # sequence number of a new container
 
 class PendingSync(NamedTuple):
     """Describes what a container needs in order to catch up.
-
-    `files` maps container paths to local paths, each under one of the watch roots in `tops`. `commands` run after the files are
-    synced. `until` is the sequence number of the last change included.
+    `files` maps container paths to local paths, each under one of the watch `roots`. `commands` run after the files are synced.
+    `until` is the sequence number of the last change included.
     """
 
     files: dict[str, str]

@@ -24,11 +24,7 @@ _TEMPORARY_FILE_PATTERN = re.compile(r"4913|.*~|\.#.*|\..*\.sw[nopx]|.*___jb_(ol
 
 
 class Rule(NamedTuple):
-    """Represents one resolved `develop.watch` entry.
-
-    `top` is the watched file or directory, and `files` filters the paths under it. `built` is true if `top` is inside the
-    service's build context.
-    """
+    """Represents one resolved `develop.watch` entry. `root` is the watched file or directory; `files` filters the paths under it."""
 
     service: str
     trigger: WatchRule
@@ -61,7 +57,7 @@ def load_watch_rules(project: Project, *, builds: bool = True) -> list[Rule]:
         ]
         if not rules:
             raise ComposeError(
-                "services", "none has a key develop.watch, which says what is to be done when files change"
+                "services", "no service has a develop.watch section: add one to define what happens when files change"
             )
     return rules
 
@@ -75,7 +71,7 @@ def _resolve_trigger(
     if trigger.syncs and any(
         _is_within(root, source) for source in _bind_mount_sources(compose["services"][name], compose, name)
     ):
-        grammar.echo(f"Ignoring {trigger.where}: {trigger.path} is a volume of the container already", err=True)
+        grammar.echo(f"Ignoring {trigger.where}: {trigger.path} is already bind-mounted into the container", err=True)
         return
     context = os.path.realpath(build.sources.place) if build and os.path.isdir(build.sources.place) else ""
     dockerfile = build.sources.dockerfile if build else ""
@@ -93,13 +89,13 @@ def _resolve_trigger(
 def _check_trigger(trigger: WatchRule, build: ServiceBuild | None, *, builds: bool) -> None:
     """Check the requirements that matter only for watching, not for a plain deploy. Raises ComposeError."""
     if trigger.action == REBUILD and not build:
-        raise ComposeError(f"{trigger.where}.action", "there is nothing to rebuild: the service has no build")
+        raise ComposeError(f"{trigger.where}.action", "rebuild requires the service to have a build section")
     if trigger.action == REBUILD and not builds:
-        raise ComposeError(f"{trigger.where}.action", "--no-build excludes rebuild")
+        raise ComposeError(f"{trigger.where}.action", "rebuild cannot be used with --no-build")
     if trigger.syncs and not trigger.target:
-        raise ComposeError(trigger.where, f"{trigger.action} needs a target: the path in the container")
+        raise ComposeError(trigger.where, f"{trigger.action} requires a target path in the container")
     if trigger.action == SYNC_EXEC and not trigger.command:
-        raise ComposeError(trigger.where, f"{SYNC_EXEC} needs exec with a command")
+        raise ComposeError(trigger.where, f"{SYNC_EXEC} requires exec.command")
 
 
 def _project_definition_files(compose: Compose, context: str, dockerfile: str) -> set[str]:
@@ -143,9 +139,7 @@ class PathPatterns:
 
 class FileFilter:
     """Selects the files to watch, skipping editor and git files and those that the project ignores.
-
-    Paths that match any of `left_out` are excluded. If `included` is given, a path must match it. `never` lists exact paths to
-    exclude.
+    A path must match none of the `excluded` patterns and, if `included` is given, must match that. `excluded_paths` lists exact paths.
     """
 
     def __init__(
@@ -159,7 +153,6 @@ class FileFilter:
         return self.should_scan(path, folder=False) and self.is_included(path)
 
     def is_included(self, path: str) -> bool:
-        """Return whether a path matches the include patterns, if there are any."""
         return self._include_patterns is None or self._include_patterns.matches(path)
 
     def should_scan(self, path: str, *, folder: bool) -> bool:

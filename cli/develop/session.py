@@ -65,7 +65,7 @@ class WatchSession:
             if rule.trigger.syncs and rule.trigger.initial_sync:
                 self._change_logs[rule.service].add_initial_files(index, tree.all_paths())
             if not os.path.exists(rule.top):
-                _print_status(f"{rule.trigger.where}.path: {rule.trigger.path} is not there yet")
+                _print_status(f"{rule.trigger.where}.path: {rule.trigger.path} does not exist yet")
 
     def __enter__(self) -> WatchSession:
         return self
@@ -83,7 +83,7 @@ class WatchSession:
     def run(self, plan: Plan | None = None) -> None:
         """Watch files until the stack is removed. `plan` is that of a deployment in progress, if any."""
         self._deploy_monitor = DeploymentMonitor(self._client, plan) if plan else None
-        _print_status(f"Watching the files of {', '.join(sorted(self._change_logs))}")
+        _print_status(f"Watching files for {', '.join(sorted(self._change_logs))}")
         polled_at = 0.0
         while not self._stack_removed:
             self._handle_changes(self._collect_changes())
@@ -117,9 +117,8 @@ class WatchSession:
             except TooManyFiles:
                 where = self._rules[index].trigger.where
                 raise CliError(
-                    f"{self._project.compose.location(where)}: {where}: "
-                    f"there are more than {MAX_WATCHED_FILES:,} files: name a smaller folder, or what "
-                    "need not be followed under ignore",
+                    f"{self._project.compose.location(where)}: {where}: cannot watch more than "
+                    f"{MAX_WATCHED_FILES:,} files: choose a smaller directory, or exclude paths with `ignore`",
                     EXIT_INVALID_COMPOSE,
                 ) from None
         if directories is None:
@@ -210,7 +209,7 @@ class WatchSession:
                     syncer.target.place: syncer.synced_sequence for syncer in exited if not syncer.error
                 }
                 self._client.post(f"/shoal/v1/cluster{object_path('services', id, 'start')}")
-                _print_status(f"{name}: starts again")
+                _print_status(f"{name}: restarting")
             for syncer in exited:
                 syncer.mark_restarted()
 

@@ -46,7 +46,6 @@ class ContainerSyncer:
 
     @property
     def can_sync(self) -> bool:
-        """Whether no sync is in progress and the retry delay has passed."""
         return (self._thread is None or not self._thread.is_alive()) and time.monotonic() >= self._retry_at
 
     @property
@@ -111,7 +110,7 @@ class ContainerSyncer:
         except ApiError as error:
             if error.status >= 500:
                 raise
-            self._report(f"{self._name}: what is gone here stays there: {error.reason}")
+            self._report(f"{self._name}: failed to remove deleted files from the container: {error.reason}")
         if uploads:
             query = {"path": "/", "copyUIDGID": True, "keepLinks": True}
             self._client.stream("PUT", path, query=query, body=_pack_files(uploads), kind="application/x-tar").close()
@@ -143,7 +142,7 @@ class ContainerSyncer:
         for line in output.decode(errors="replace").splitlines():
             self._report(f"{self._name}: {line}")
         if code := wait_exec_exit_code(self._client, exec_id):
-            raise CliError(f"the command {' '.join(hook['Command'])[:200]!r} ended with exit code {code}")
+            raise CliError(f"command {' '.join(hook['Command'])[:200]!r} exited with code {code}")
 
 
 def _split_uploads_and_removals(files: Mapping[str, str], roots: Collection[str]) -> tuple[dict[str, str], list[str]]:
@@ -160,10 +159,7 @@ def _split_uploads_and_removals(files: Mapping[str, str], roots: Collection[str]
 
 
 def _is_deleted(path: str, roots: Collection[str]) -> bool:
-    """Return whether a file was deleted.
-
-    An inaccessible file may still exist. A file whose parent directory became a symlink counts as deleted.
-    """
+    """Return whether a file was deleted or its parent directory became a symlink. An inaccessible file may still exist."""
     parent = path
     while parent not in roots:
         parent = os.path.dirname(parent)
@@ -179,7 +175,6 @@ def _is_deleted(path: str, roots: Collection[str]) -> bool:
 
 
 def _outermost_paths(paths: Iterable[str]) -> Iterator[str]:
-    """Yield the paths that are not inside another of the paths."""
     last = ""
     for path in sorted(paths, key=lambda path: path.split("/")):
         if not last or not path.startswith(f"{last}/"):

@@ -19,8 +19,8 @@ _EVENTS = (
 _MAX_READS = 100  # bounds draining, because events may keep arriving
 _LIMIT_ERRNOS = (errno.ENOSPC, errno.EMFILE, errno.ENOMEM)
 _LIMIT_WARNING = (
-    "The kernel follows no more folders (fs.inotify.max_user_watches, max_user_instances), so all files are looked through from time "
-    "to time. Raise the limit, or name large folders under ignore"
+    "The inotify limit was reached (fs.inotify.max_user_watches or max_user_instances); falling back to polling. "
+    "Raise the limit, or exclude large directories with `ignore`."
 )
 
 

@@ -38,7 +38,7 @@ def _parse_bool_value(arg: str, option: click.Option) -> bool:
     name, _, text = arg.partition("=")
     value = _BOOLEAN_VALUES.get(text.lower())
     if value is None:
-        raise click.BadOptionUsage(name, f"invalid value {text!r} of {name}: true or false is needed")
+        raise click.BadOptionUsage(name, f"invalid value {text!r} for {name}: must be true or false")
     return value
 
 

@@ -54,7 +54,6 @@ class Parameter:
 
     @property
     def default(self) -> Any:
-        """The value used if the parameter is not given."""
         if "default" in self.attrs:
             return self.attrs["default"]
         return () if self.is_multiple else False if self.is_flag else None
@@ -108,7 +107,7 @@ class Command:
         self.function, self.usage, self.examples, self.interspersed = function, usage, examples, interspersed
         self.parameters: list[Parameter] = list(reversed(function.__dict__.pop("parameters", [])))
         if "__click_params__" in function.__dict__:
-            raise TypeError(f"{function.__module__}: declare options by cli.flags.grammar, not by click")
+            raise TypeError(f"{function.__module__}: declare options with cli.flags.grammar, not click")
         self.summary = ""
 
     def run(self, context: Context) -> None:
@@ -123,7 +122,6 @@ _context: Context | None = None
 
 
 def current_invocation() -> Context:
-    """Return the context of the running command."""
     assert _context is not None
     return _context
 

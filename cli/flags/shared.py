@@ -11,7 +11,9 @@ if TYPE_CHECKING:
 
     from cli.flags.grammar import Decorator
 
-_FORMAT_HELP = "Print by a Go template: 'json', 'table {{.A}}\\t{{.B}}' or '{{.A}}' (see docs/command-line.md)"
+_FORMAT_HELP = (
+    "Format the output with a Go template: 'json', 'table {{.A}}\\t{{.B}}' or '{{.A}}' (see docs/command-line.md)"
+)
 
 
 def _set_json_format(ctx: grammar.Context, _: grammar.Parameter, enabled: bool) -> None:
@@ -22,26 +24,26 @@ def _set_json_format(ctx: grammar.Context, _: grammar.Parameter, enabled: bool) 
 format_option = option_group(
     grammar.option("-f", "--format", "form", default="", metavar="TEMPLATE", help=_FORMAT_HELP),
     grammar.option(
-        "--json", is_flag=True, expose_value=False, callback=_set_json_format, help="Short for --format json"
+        "--json", is_flag=True, expose_value=False, callback=_set_json_format, help="Shorthand for --format json"
     ),
 )
 list_format_option = option_group(
     grammar.option("--format", "form", default="", metavar="TEMPLATE", help=_FORMAT_HELP),
     grammar.option(
-        "--json", is_flag=True, expose_value=False, callback=_set_json_format, help="Short for --format json"
+        "--json", is_flag=True, expose_value=False, callback=_set_json_format, help="Shorthand for --format json"
     ),
 )
-quiet_option = grammar.option("-q", "--quiet", is_flag=True, help="Show ids only")
-no_progress_option = grammar.option("-q", "--quiet", is_flag=True, help="Do not show progress")
-detach_option = grammar.option("-d", "--detach", is_flag=True, help="Do not wait until the service has converged")
-no_trunc_option = grammar.option("--no-trunc", is_flag=True, help="Do not shorten the output")
+quiet_option = grammar.option("-q", "--quiet", is_flag=True, help="Only show IDs")
+no_progress_option = grammar.option("-q", "--quiet", is_flag=True, help="Suppress progress output")
+detach_option = grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the service to converge")
+no_trunc_option = grammar.option("--no-trunc", is_flag=True, help="Do not truncate output")
 task_list_options = option_group(
     list_format_option,
-    grammar.option("--no-resolve", is_flag=True, help="Show ids instead of names"),
+    grammar.option("--no-resolve", is_flag=True, help="Do not map IDs to names"),
     no_trunc_option,
     quiet_option,
 )
-force_option = grammar.option("-f", "--force", is_flag=True, help="Do not ask for confirmation")
+force_option = grammar.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
 
 
 def _parse_filters(ctx: grammar.Context, param: grammar.Parameter, values: tuple[str, ...]) -> dict[str, list[str]]:
@@ -49,7 +51,7 @@ def _parse_filters(ctx: grammar.Context, param: grammar.Parameter, values: tuple
     for text in values:
         name, equals, value = text.partition("=")
         if not equals:
-            raise grammar.BadParameter(f"invalid filter {text!r}: write name=value")
+            raise grammar.BadParameter(f"invalid filter {text!r}: expected name=value")
         filters.setdefault(name.strip().lower(), []).append(value.strip())
     return filters
 
@@ -62,7 +64,7 @@ def filter_option(example: str, *names: str) -> Decorator:
         multiple=True,
         callback=_parse_filters,
         metavar="NAME=VALUE",
-        help=f"Only what matches, as {example}",
+        help=f"Filter by condition (e.g. {example})",
     )
 
 

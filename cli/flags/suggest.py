@@ -29,12 +29,12 @@ def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: 
     """Return the error message for args[0], which is not a command in `table`."""
     name = _COMMAND_ALIASES.get(args[0], args[0])
     if table is ROOT and name in _PROGRAM_NAMES and args[1:] and (matches := _matching_commands(args[1])):
-        return f"there is no `{path} {name}`: write `{matches[0]}`"
+        return f"unknown command: {path} {name}. Did you mean `{matches[0]}`?"
     matches = _ALTERNATIVE_COMMANDS.get(f"{path} {name}") or ([f"{path} {name}"] if name in table else [])
     if table is ROOT:
         matches = matches or _matching_commands(name)
     if 0 < len(matches) <= _MAX_SUGGESTIONS:
-        return f"unknown command: {path} {args[0]}: write {' or '.join(f'`{match}`' for match in matches)}"
+        return f"unknown command: {path} {args[0]}. Did you mean {' or '.join(f'`{match}`' for match in matches)}?"
     closest = closest_match(name, table)
     return f"unknown command: {path} {name}" + (f". Did you mean {closest!r}?" if closest else "")
 
@@ -60,13 +60,10 @@ def closest_option(name: str, options: Collection[str]) -> str:
 
 
 def extra_arguments_message(path: str, declared: Command, args: Sequence[str]) -> str:
-    """Return the error message for more arguments than the command accepts."""
     if any(not parameter.names for parameter in declared.parameters):
-        return f"too many arguments: {' '.join(args)}. Write `{path} {declared.usage}`"
+        return f"too many arguments: {' '.join(args)}. Usage: {path} {declared.usage}"
     filtered = any("--filter" in parameter.names for parameter in declared.parameters)
-    return f"`{path}` takes no arguments: " + (
-        f"write --filter name={args[0]}" if filtered else f"leave out {args[0]!r}"
-    )
+    return f"`{path}` accepts no arguments: " + (f"use --filter name={args[0]}" if filtered else f"remove {args[0]!r}")
 
 
 def command_for_misplaced_option(name: str, args: Sequence[str]) -> str:

@@ -41,7 +41,7 @@ def start_and_wait(client: Client, services: Iterable[Service]) -> None:
             if health.is_healthy:
                 break
             if health.state != "changing":
-                raise CliError(f"service {service['Spec']['Name']} is started, but does not run: {health.why}")
+                raise CliError(f"service {service['Spec']['Name']} was started but is not running: {health.why}")
             time.sleep(POLL_INTERVAL)
 
 
@@ -85,7 +85,7 @@ def wait_task_exit_codes(client: Client, services: Iterable[Service]) -> Iterato
                 task = client.get(object_path("tasks", task["ID"]))
             code = (status.get("ContainerStatus") or {}).get("ExitCode", 0)
             if not code and status["State"] in ("failed", "rejected"):
-                raise CliError(f"a task of {service['Spec']['Name']} could not start: {status.get('Err')}")
+                raise CliError(f"a task of service {service['Spec']['Name']} failed to start: {status.get('Err')}")
             yield code
 
 
@@ -123,6 +123,6 @@ def _wait_until_healthy(client: Client, service: Service, container: str) -> Non
             return
         if health == "unhealthy":
             raise CliError(
-                f"a task of {service['Spec']['Name']} is unhealthy after its restart: the others were left alone"
+                f"a task of service {service['Spec']['Name']} is unhealthy after restarting; the remaining tasks were not restarted"
             )
         time.sleep(POLL_INTERVAL)

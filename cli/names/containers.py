@@ -68,7 +68,6 @@ def resolve_container_id(client: Client, name: str) -> str:
 
 
 def resolve_container_ids(client: Client, name: str) -> list[str]:
-    """Return the IDs of all containers that a name refers to."""
 
     def container_ids(name: str) -> list[str]:
         return [client.get(object_path("containers", name, "json"))["Id"]]
@@ -104,8 +103,8 @@ def _pick_task_container(client: Client, match: ServiceMatch) -> str:
     service = match.single_service
     name, tasks = service["Spec"]["Name"], running_tasks(client, service)
     if not tasks:
-        raise CliError(f"no task of service {name} runs: `shoal service ps {name}` says why")
+        raise CliError(f"service {name} has no running tasks: run `shoal service ps {name}` to see why")
     if len(tasks) > 1:
         slot = tasks[0].get("Slot") or tasks[0].get("NodeID")
-        print(f"service {name} has {len(tasks)} tasks: this is {name}.{slot}", file=sys.stderr, flush=True)
+        print(f"service {name} has {len(tasks)} running tasks; using {name}.{slot}", file=sys.stderr, flush=True)
     return task_container_id(tasks[0])

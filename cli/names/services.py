@@ -30,7 +30,7 @@ class ServiceMatch(NamedTuple):
         """The only matching service. Raises CliError if the name matched a stack with several."""
         if len(self.services) > 1:
             names = ", ".join(service["Spec"]["Name"] for service in self.services)
-            raise CliError(f"{self.stack} is a stack: name one of its services, {names}")
+            raise CliError(f"{self.stack} is a stack: specify one of its services ({names})")
         return self.services[0]
 
 
@@ -67,7 +67,7 @@ def find_service_or_stack(client: Client, name: str, error: ApiError) -> Service
         return exact
     if exact:
         other = f"stack {name}" if exact.stack else f"service {name} ({exact.services[0]['ID'][:12]})"
-        raise CliError(f"{name} is ambiguous: service {scoped}, of the compose file here, or {other}")
+        raise CliError(f"{name} is ambiguous: it matches both service {scoped} from the local compose file and {other}")
     return ServiceMatch([by_name[scoped]])
 
 
@@ -102,7 +102,6 @@ def _match_service_id(client: Client, name: str) -> ServiceMatch | None:
 
 
 def _local_project_name() -> str:
-    """Return the name of the local compose project, or "" if there is none."""
     from cli.compose.find import ProjectOptions, project_name
 
     try:
@@ -112,7 +111,7 @@ def _local_project_name() -> str:
 
 
 def _raise_not_found(client: Client, name: str, error: ApiError) -> ServiceMatch:
-    up_hint = f". The compose file here has it: `shoal up {name}` starts it"
+    up_hint = f". It is defined in the local compose file: run `shoal up {name}` to start it"
     hint = up_hint if _is_in_compose_file(name) else _suggest_similar_names(client, name)
     raise ApiError(error.status, error.reason + hint, error.exit_code) from None
 

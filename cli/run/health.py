@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 def healthcheck_options(base: str) -> Decorator:
     """Declare the health check options, with their fields under `base`, such as "Healthcheck"."""
     return option_group(
-        grammar.option("--health-cmd", help="Command that checks the container's health"),
-        field_option(f"{base}.Interval", "--health-interval", type=DURATION, help="Time between checks, as 30s"),
+        grammar.option("--health-cmd", help="Command to run to check health"),
+        field_option(f"{base}.Interval", "--health-interval", type=DURATION, help="Time between checks (e.g. 30s)"),
         field_option(
             f"{base}.Retries",
             "--health-retries",
             type=int,
-            help="Number of consecutive failures after which the container is unhealthy",
+            help="Consecutive failures needed to report unhealthy",
         ),
         field_option(
             f"{base}.StartInterval",
@@ -35,7 +35,7 @@ def healthcheck_options(base: str) -> Decorator:
             f"{base}.StartPeriod",
             "--health-start-period",
             type=DURATION,
-            help="Time after the start in which failures do not count",
+            help="Startup period during which failed checks are not counted",
         ),
         field_option(f"{base}.Timeout", "--health-timeout", type=DURATION, help="Time limit for one check"),
         grammar.option("--no-healthcheck", is_flag=True, help="Disable the image's health check"),
@@ -44,9 +44,9 @@ def healthcheck_options(base: str) -> Decorator:
 
 options = option_group(
     healthcheck_options("Healthcheck"),
-    field_option("HostConfig.LogConfig.Type", "--log-driver", help="Log driver"),
+    field_option("HostConfig.LogConfig.Type", "--log-driver", help="Logging driver"),
     field_list(
-        "HostConfig.LogConfig.Config", "--log-opt", type=PAIR, shape=pairs_to_dict, help="Option of the log driver"
+        "HostConfig.LogConfig.Config", "--log-opt", type=PAIR, shape=pairs_to_dict, help="Logging driver option"
     ),
 )
 

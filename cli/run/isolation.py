@@ -21,26 +21,33 @@ options = option_group(
         "--device",
         multiple=True,
         type=ValueType("device", parse_any_device),
-        help="Device, PATH[:PATH INSIDE][:rwm], or by CDI vendor.com/class=name",
+        help="Add a host device, as PATH[:CONTAINER_PATH][:rwm] or a CDI name (vendor.com/class=name)",
     ),
-    field_list("HostConfig.DeviceCgroupRules", "--device-cgroup-rule", help="Rule for devices, as 'c 42:* rmw'"),
+    field_list(
+        "HostConfig.DeviceCgroupRules", "--device-cgroup-rule", help="Add a device cgroup rule (e.g. 'c 42:* rmw')"
+    ),
     field_option(
-        "HostConfig.DeviceRequests", "--gpus", type=ValueType("gpus", parse_gpus), help="GPUs: all, a count, device=…"
+        "HostConfig.DeviceRequests",
+        "--gpus",
+        type=ValueType("gpus", parse_gpus),
+        help="GPUs to add: all, a count, or device=…",
     ),
     field_option("HostConfig.IpcMode", "--ipc", help="IPC namespace: none, private, shareable, host, container:NAME"),
     field_option("HostConfig.Isolation", "--isolation", help="Isolation technology"),
     field_option("HostConfig.PidMode", "--pid", help="PID namespace: host, container:NAME"),
-    field_flag("HostConfig.Privileged", "--privileged", help="Give extended rights on the machine"),
+    field_flag("HostConfig.Privileged", "--privileged", help="Give extended privileges to the container"),
     field_option("HostConfig.Runtime", "--runtime", help="OCI runtime"),
     grammar.option(
-        "--security-opt", multiple=True, help="seccomp=FILE|unconfined, no-new-privileges, apparmor=PROFILE…"
+        "--security-opt",
+        multiple=True,
+        help="Security option: seccomp=FILE|unconfined, no-new-privileges, apparmor=PROFILE…",
     ),
     field_list(
         "HostConfig.Sysctls",
         "--sysctl",
         type=PAIR,
         shape=pairs_to_dict,
-        help="Kernel parameter in the container, name=value",
+        help="Set a kernel parameter in the container (name=value)",
     ),
     field_option("HostConfig.UsernsMode", "--userns", help="User namespace: host"),
     field_option("HostConfig.UTSMode", "--uts", help="UTS namespace: host"),

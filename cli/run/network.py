@@ -14,13 +14,16 @@ if TYPE_CHECKING:
 
 options = option_group(
     field_list(
-        "HostConfig.ExtraHosts", "--add-host", type=ValueType("host", parse_host), help="Name and address, NAME:ADDRESS"
+        "HostConfig.ExtraHosts",
+        "--add-host",
+        type=ValueType("host", parse_host),
+        help="Add a host-to-IP mapping (NAME:ADDRESS)",
     ),
     field_list("HostConfig.Dns", "--dns", help="DNS server"),
     field_list("HostConfig.DnsOptions", "--dns-option", "--dns-opt", help="DNS option"),
     field_list("HostConfig.DnsSearch", "--dns-search", help="DNS search domain"),
     grammar.option(
-        "--expose", multiple=True, type=ValueType("port", parse_exposed), help="Port that the container listens on"
+        "--expose", multiple=True, type=ValueType("port", parse_exposed), help="Expose a port or a range of ports"
     ),
     grammar.option("--ip", help="IPv4 address"),
     grammar.option("--ip6", help="IPv6 address"),
@@ -34,15 +37,19 @@ options = option_group(
         type=ValueType("network", parse_network),
         help="Network to connect to: NAME, name=NAME,alias=A,ip=…, host, none, container:NAME",
     ),
-    grammar.option("--network-alias", "--net-alias", multiple=True, help="Additional name in the first network"),
+    grammar.option(
+        "--network-alias", "--net-alias", multiple=True, help="Add an alias in the container's first network"
+    ),
     grammar.option(
         "-p",
         "--publish",
         multiple=True,
         type=ValueType("port", parse_published),
-        help="Publish [IP:][HOST:]PORT[/PROTOCOL]",
+        help="Publish a port to the host, as [IP:][HOST_PORT:]PORT[/PROTOCOL]",
     ),
-    field_flag("HostConfig.PublishAllPorts", "-P", "--publish-all", help="Publish all exposed ports on free ones"),
+    field_flag(
+        "HostConfig.PublishAllPorts", "-P", "--publish-all", help="Publish all exposed ports to random host ports"
+    ),
 )
 
 
@@ -88,4 +95,4 @@ def _first_network_settings(params: dict[str, Any]) -> dict[str, Any]:
 def _check_duplicate_settings(name: str, settings: dict[str, Any], overrides: dict[str, Any]) -> None:
     duplicates = sorted(settings.keys() & overrides.keys())
     if duplicates:
-        raise ValueError(f"conflicting options: {', '.join(duplicates)} of network {name} are given twice")
+        raise ValueError(f"conflicting options: {', '.join(duplicates)} specified more than once for network {name}")

@@ -17,13 +17,13 @@ options = option_group(
     field_list(
         "HostConfig.Annotations", "--annotation", type=PAIR, shape=pairs_to_dict, help="Annotation for the OCI runtime"
     ),
-    grammar.option("-a", "--attach", multiple=True, help="Attach to stdin, stdout or stderr only"),
+    grammar.option("-a", "--attach", multiple=True, help="Attach to STDIN, STDOUT or STDERR"),
     field_option("Domainname", "--domainname", help="Domain name"),
-    grammar.option("--entrypoint", help="Replace the image's ENTRYPOINT"),
-    grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Environment variable"),
-    grammar.option("--env-file", multiple=True, metavar="FILE", help="File of environment variables"),
-    field_list("HostConfig.GroupAdd", "--group-add", help="Additional group of the user"),
-    field_option("Hostname", "-h", "--hostname", help="Host name"),
+    grammar.option("--entrypoint", help="Override the image's ENTRYPOINT"),
+    grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable"),
+    grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file"),
+    field_list("HostConfig.GroupAdd", "--group-add", help="Add a supplementary group"),
+    field_option("Hostname", "-h", "--hostname", help="Container hostname"),
     field_flag(
         "HostConfig.Init",
         "--init",
@@ -31,12 +31,15 @@ options = option_group(
     ),
     grammar.option("-i", "--interactive", is_flag=True, help="Keep standard input open"),
     grammar.option("-l", "--label", multiple=True, type=LABEL, help="Label, key=value"),
-    grammar.option("--label-file", multiple=True, metavar="FILE", help="File of labels"),
-    field_option("StopSignal", "--stop-signal", help="Signal that stops the container"),
+    grammar.option("--label-file", multiple=True, metavar="FILE", help="Read labels from a file"),
+    field_option("StopSignal", "--stop-signal", help="Signal to stop the container"),
     field_option(
-        "StopTimeout", "--stop-timeout", type=int, help="Seconds for a clean stop before the container is killed"
+        "StopTimeout",
+        "--stop-timeout",
+        type=int,
+        help="Seconds to wait for a graceful stop before killing the container",
     ),
-    grammar.option("-t", "--tty", is_flag=True, help="Allocate a terminal"),
+    grammar.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY"),
     field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group"),
     field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container"),
 )
@@ -59,7 +62,7 @@ def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
 def _fill_streams(params: dict[str, Any], body: dict[str, Any]) -> None:
     streams = {name.lower() for name in params["attach"]}
     if streams - {"stdin", "stdout", "stderr"}:
-        raise ValueError(f"invalid streams to attach: {', '.join(sorted(streams))}: known are stdin, stdout, stderr")
+        raise ValueError(f"invalid --attach value in {', '.join(sorted(streams))}: must be stdin, stdout or stderr")
     detached = params.get("detach", False)
     if streams and detached:
         raise ValueError("conflicting options: -d and --attach")

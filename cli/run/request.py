@@ -21,16 +21,16 @@ if TYPE_CHECKING:
 _OPTION_MODULES = (process, network, storage, isolation, health)
 
 create_options: Decorator = option_group(
-    grammar.option("--cidfile", metavar="FILE", help="Write the container's id to this file; the file must not exist"),
-    grammar.option("--name", help="Name of the container"),
-    grammar.option("--platform", help="Platform of the image, as linux/amd64"),
+    grammar.option("--cidfile", metavar="FILE", help="Write the container ID to a file, which must not exist"),
+    grammar.option("--name", help="Assign a name to the container"),
+    grammar.option("--platform", help="Platform of the image (e.g. linux/amd64)"),
     grammar.option(
         "--pull",
         type=grammar.Choice(["always", "missing", "never"]),
         default="missing",
-        help="When to pull the image first: always, missing (default) or never",
+        help="When to pull the image: always, missing (default) or never",
     ),
-    grammar.option("--rm", "remove", is_flag=True, help="Remove the container and its anonymous volumes when it ends"),
+    grammar.option("--rm", "remove", is_flag=True, help="Remove the container and its anonymous volumes when it exits"),
     process.options,
     network.options,
     storage.options,
@@ -79,7 +79,6 @@ def create_container(client: Client, ctx: grammar.Context, request: dict[str, An
 
 
 def _create_with_pull(client: Client, params: dict[str, Any], request: dict[str, Any]) -> Any:
-    """Create the container, pulling its image according to --pull."""
 
     def create() -> Any:
         return client.post("/containers/create", request, name=params["name"], platform=params["platform"])

@@ -54,7 +54,7 @@ class ContainerAttachment:
         )
 
     def run(self, *, removed: bool = False, proxy: bool = True) -> int:
-        """Attach, start the container and return its exit code, or 0 if the user detached. With `removed`, also wait for its removal."""
+        """Attach, start the container and return its exit code, or 0 on detach. With `auto_remove`, also wait for its removal."""
         with (
             self.connect() as connection,
             self.register_wait("removed" if removed else "next-exit") as wait,

@@ -16,25 +16,23 @@ options = option_group(
         "HostConfig.Mounts",
         "--mount",
         type=ValueType("mount", parse_mount),
-        help="type=bind,source=/a,target=/b,readonly",
+        help="Attach a mount (e.g. type=bind,source=/a,target=/b,readonly)",
     ),
     field_flag("HostConfig.ReadonlyRootfs", "--read-only", help="Mount the root file system read-only"),
     field_option("HostConfig.ShmSize", "--shm-size", type=BYTES, help="Size of /dev/shm"),
-    field_list(
-        "HostConfig.StorageOpt", "--storage-opt", type=PAIR, shape=pairs_to_dict, help="Option of the storage driver"
-    ),
+    field_list("HostConfig.StorageOpt", "--storage-opt", type=PAIR, shape=pairs_to_dict, help="Storage driver option"),
     field_list(
         "HostConfig.Tmpfs",
         "--tmpfs",
         type=ValueType("path", split_tmpfs),
         shape=pairs_to_dict,
-        help="tmpfs, PATH[:OPTIONS]",
+        help="Mount a tmpfs, as PATH[:OPTIONS]",
     ),
-    grammar.option("-v", "--volume", multiple=True, help="Volume or folder, [SOURCE:]TARGET[:OPTIONS]"),
-    field_option(
-        "HostConfig.VolumeDriver", "--volume-driver", help="Driver of volumes that are created for the container"
+    grammar.option(
+        "-v", "--volume", multiple=True, help="Mount a volume or host directory, as [SOURCE:]TARGET[:OPTIONS]"
     ),
-    field_list("HostConfig.VolumesFrom", "--volumes-from", help="Mount the volumes of this container, NAME[:ro]"),
+    field_option("HostConfig.VolumeDriver", "--volume-driver", help="Driver for volumes created for the container"),
+    field_list("HostConfig.VolumesFrom", "--volumes-from", help="Mount volumes from another container, as NAME[:ro]"),
 )
 
 

@@ -43,7 +43,7 @@ def comparison_rows(
     return [
         _TABLE_HEADER,
         ("new", *_version_stats(new, usage, timestamp_seconds(since))),
-        ("before", *_version_stats(old, usage, timestamp_seconds(since))),
+        ("previous", *_version_stats(old, usage, timestamp_seconds(since))),
     ]
 
 

@@ -105,14 +105,14 @@ def _file_reference_option(flag: str, kind: str) -> ListOption:
         parse,
         lambda item: (item.get("File") or {}).get("Name") or item[f"{kind}Name"],
         lambda item, text: item[f"{kind}Name"] == text,
-        f"{kind} to give it: NAME, or source=NAME,target=PATH,mode=0400",
+        f"{kind} to expose to the service: NAME or source=NAME,target=PATH,mode=0400",
     )
 
 
 LIST_OPTIONS = (
     _file_reference_option("config", "Config"),
     _string_list_option(
-        "constraint", "TaskTemplate.Placement.Constraints", "Nodes that it may run on, as node.labels.zone==a"
+        "constraint", "TaskTemplate.Placement.Constraints", "Placement constraint (e.g. node.labels.zone==a)"
     ),
     _string_list_option("dns", f"{CONTAINER_SPEC}.DNSConfig.Nameservers", "DNS server"),
     _string_list_option("dns-option", f"{CONTAINER_SPEC}.DNSConfig.Options", "DNS option"),
@@ -132,16 +132,16 @@ LIST_OPTIONS = (
         lambda text: [parsers.parse_resource(text)],
         _resource_kind,
         lambda item, text: _resource_kind(item) == text,
-        "Resource that a node must have free, name=count",
+        "Generic resource to reserve, as name=count",
     ),
-    _string_list_option("group", f"{CONTAINER_SPEC}.Groups", "Additional group of the user"),
+    _string_list_option("group", f"{CONTAINER_SPEC}.Groups", "Supplementary user group"),
     ListOption(
         "host",
         f"{CONTAINER_SPEC}.Hosts",
         lambda text: [parsers.parse_service_host(text)],
         str,
         _host_matches,
-        "Name and address, NAME:ADDRESS",
+        "Host-to-IP mapping (NAME:ADDRESS)",
     ),
     ListOption(
         "mount",
@@ -149,7 +149,7 @@ LIST_OPTIONS = (
         lambda text: [parse_mount(text)],
         lambda item: str(item["Target"]),
         lambda item, text: item["Target"] == text,
-        "type=volume,source=data,target=/data",
+        "Filesystem mount (e.g. type=volume,source=data,target=/data)",
     ),
     ListOption(
         "network",
@@ -165,7 +165,7 @@ LIST_OPTIONS = (
         lambda text: [parsers.parse_preference(text)],
         lambda item: str(item["Spread"]["SpreadDescriptor"]),
         lambda item, text: f"spread={item['Spread']['SpreadDescriptor']}" == text,
-        "How to spread it, as spread=node.labels.zone",
+        "Placement preference (e.g. spread=node.labels.zone)",
     ),
     ListOption(
         "publish",
@@ -173,7 +173,7 @@ LIST_OPTIONS = (
         parsers.parse_service_ports,
         lambda p: f"{p['TargetPort']}/{p.get('Protocol', 'tcp')}/{p.get('PublishedPort', 0)}",
         _port_matches,
-        "Publish PORT:TARGET, or published=8080,target=80,mode=host (or policy=local, proxy-protocol=v2)",
+        "Published port, as PORT:TARGET or published=8080,target=80,mode=host (also policy=local, proxy-protocol=v2)",
         "-p",
     ),
     _file_reference_option("secret", "Secret"),
@@ -183,7 +183,7 @@ LIST_OPTIONS = (
         lambda text: [parse_ulimit(text)],
         lambda item: str(item["Name"]),
         lambda item, text: item["Name"] == text,
-        "Limit of its processes, name=soft:hard",
+        "Ulimit, as name=soft:hard",
     ),
     ListOption(
         "web",
@@ -191,7 +191,7 @@ LIST_OPTIONS = (
         lambda text: [parse_web_flag(text)],
         lambda item: f"{item['Host']}{item.get('Path', '')}",
         lambda item, text: f"{item['Host']}{item.get('Path', '')}" == text,
-        "Web address, HOST[:PORT][/PATH] with the tasks' port, or address=HOST,port=PORT,strip",
+        "HTTP route, as HOST[:PORT][/PATH] or address=HOST,port=PORT,strip; PORT is the tasks' port",
     ),
 )
 
@@ -217,7 +217,7 @@ class MapOption(NamedTuple):
 
 
 MAP_OPTIONS = (
-    MapOption("container-label", f"{CONTAINER_SPEC}.Labels", parse_label, "Label of its containers, key=value"),
+    MapOption("container-label", f"{CONTAINER_SPEC}.Labels", parse_label, "Container label, key=value"),
     MapOption("label", "Labels", parse_label, "Label, key=value", "-l"),
     MapOption("sysctl", f"{CONTAINER_SPEC}.Sysctls", parse_pair, "Kernel parameter in the container, name=value"),
 )
@@ -232,7 +232,9 @@ def _declare_update_options(entry: ListOption | MapOption) -> Decorator:
     value_type = ValueType(entry.flag, entry.parse)
     return option_group(
         grammar.option(f"--{entry.flag}-add", multiple=True, type=value_type, help=f"Add or replace: {entry.help}"),
-        grammar.option(f"--{entry.flag}-rm", multiple=True, help=f"Remove what --{entry.flag}-add added"),
+        grammar.option(
+            f"--{entry.flag}-rm", multiple=True, help=f"Remove an entry set with --{entry.flag} or --{entry.flag}-add"
+        ),
     )
 
 

@@ -13,8 +13,8 @@ from cli.api.urls import object_path
 
 GATED_FIELDS = {  # spec field → (feature that nodes advertise, see common/model/feature_gates.py; name shown to users)
     "Schedule": ("schedules", "schedules"),
-    "Autoscale": ("autoscale", "services that follow the load"),
-    "Canary": ("canary", "updates with a canary"),
+    "Autoscale": ("autoscale", "autoscaling"),
+    "Canary": ("canary", "canary updates"),
 }
 
 
@@ -28,5 +28,5 @@ def check_daemon_features(client: Client, spec: dict[str, Any], before: dict[str
     for feature, label in new if node["Engine"].get("EngineVersion") else ():  # a new node has not reported yet
         if feature not in node.get("TaskFields", ()):
             raise CliError(
-                f"manager {node['Hostname']} is of an earlier release, which knows no {label}: upgrade it first"
+                f"manager {node['Hostname']} runs an older release that does not support {label}: upgrade it first"
             )

@@ -10,15 +10,14 @@ from cli.api.errors import CliError
 from cli.service.progress import current_tasks
 
 Service = dict[str, Any]
+_HEALTH_KEYS = ("State", "Why", "Wanted", "Ready", "Done", "Running", "Started")  # in ServiceHealth's field order
 DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up
 
 
 class ServiceHealth(NamedTuple):
     """Describes a service's health.
-
-    `state` is "well" (healthy), "changing", "troubled" (degraded), "failing" or "failed", and `why` is the reason. Of the
-    `wanted` tasks, `ready` are in their desired state, and `done` of these have completed successfully.
-
+    `state` is "well" (healthy), "changing", "troubled" (degraded), "failing" or "failed". Of the `desired` tasks, `ready` are in their
+    desired state, and `completed` of these have exited successfully.
     `running` counts running tasks, healthy or not. `started` is true once all containers have started. Managers of the previous
     release report neither.
     """
@@ -37,7 +36,6 @@ class ServiceHealth(NamedTuple):
 
     @property
     def is_complete(self) -> bool:
-        """Whether all tasks have completed successfully."""
         return self.is_healthy and self.done == self.wanted
 
     @property
@@ -63,9 +61,8 @@ def fetch_service_health(client: Client, **filters: list[str]) -> list[tuple[Ser
 
 def _service_health(client: Client, service: Service) -> ServiceHealth:
     if reported := service.get("Health"):
-        return ServiceHealth(
-            **{name: reported[name.capitalize()] for name in ServiceHealth._fields if name.capitalize() in reported}
-        )
+        fields = zip(ServiceHealth._fields, _HEALTH_KEYS, strict=True)
+        return ServiceHealth(**{name: reported[key] for name, key in fields if key in reported})
     # Managers of the previous release do not report health, so derive it from the tasks.
     mode, status, update = service["Spec"]["Mode"], service["ServiceStatus"], service.get("UpdateStatus") or {}
     tasks = current_tasks(client, service["ID"])
@@ -96,4 +93,4 @@ def monitor_period(service: Service, health: ServiceHealth) -> float:
     try:
         return float(text) if text else configured / 1e9 if configured else DEFAULT_MONITOR_PERIOD
     except ValueError:
-        raise CliError(f"invalid SHOAL_SERVICE_MONITOR {text!r}: a number of seconds is needed") from None
+        raise CliError(f"invalid SHOAL_SERVICE_MONITOR {text!r}: expected a number of seconds") from None

@@ -28,7 +28,9 @@ def _fill_ids(client: Client, kind: str, references: list[dict[str, Any]]) -> No
     for reference in references:
         name = reference[f"{kind}Name"]
         if name not in ids:
-            raise CliError(f"{kind.lower()} not found: {name}. Create it by `shoal {kind.lower()} create {name} FILE`")
+            raise CliError(
+                f"{kind.lower()} not found: {name}. Create it with `shoal {kind.lower()} create {name} FILE`"
+            )
         reference[f"{kind}ID"] = ids[name]
 
 

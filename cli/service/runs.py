@@ -40,7 +40,7 @@ def follow_job_run(client: Client, service_id: str, number: int) -> int:
                 printed.add(task["ID"])
                 _print_task_logs(client, task)
         if run is None:
-            raise CliError(f"run {number} is not known any more")
+            raise CliError(f"run {number} is no longer in the job's history")
         if run["State"] != "running":
             return _run_exit_code(run)
         time.sleep(POLL_INTERVAL)
@@ -63,4 +63,4 @@ def _run_exit_code(run: JobRun) -> int:
         return 0
     if code := run.get("ExitCode", 0):
         return int(code)
-    raise CliError(f"run {run['Number']} {run['State']}: {escape_controls(run.get('Err') or 'no reason is known')}")
+    raise CliError(f"run {run['Number']} {run['State']}: {escape_controls(run.get('Err') or 'unknown reason')}")

@@ -25,43 +25,42 @@ def _rollout_options(name: str) -> Decorator:
     base = f"{name.capitalize()}Config"
     return option_group(
         field_option(
-            f"{base}.Delay", f"--{name}-delay", type=DURATION, help=f"Time between {name}s of tasks (default 0s)"
+            f"{base}.Delay", f"--{name}-delay", type=DURATION, help=f"Delay between task {name}s (default 0s)"
         ),
         field_option(
             f"{base}.FailureAction",
             f"--{name}-failure-action",
             type=grammar.Choice(_FAILURE_ACTIONS[name]),
-            help="What to do when an update fails (default pause)",
+            help=f"Action on {name} failure (default pause)",
         ),
         field_option(
             f"{base}.MaxFailureRatio",
             f"--{name}-max-failure-ratio",
             type=grammar.FloatRange(0, 1),
-            help="Failures to tolerate",
+            help=f"Failure rate to tolerate during the {name}",
         ),
         field_option(
             f"{base}.Monitor",
             f"--{name}-monitor",
             type=DURATION,
-            help="Time after its start in which a task's end counts as a failure (default 5s)",
+            help=f"How long to monitor each task for failure after its {name} (default 5s)",
         ),
         field_option(
             f"{base}.Order",
             f"--{name}-order",
             type=grammar.Choice(["start-first", "stop-first"]),
-            help="Whether the old task stops first, or the new one starts first (default stop-first)",
+            help="Whether to stop the old task or start the new one first (default stop-first)",
         ),
         field_option(
             f"{base}.Parallelism",
             f"--{name}-parallelism",
             type=UINT,
-            help="Number of tasks to replace at once; 0 for all (default 1)",
+            help="Maximum number of tasks replaced simultaneously; 0 for all (default 1)",
         ),
     )
 
 
 def split_shell_command(ctx: grammar.Context, param: grammar.Parameter, value: str | None) -> list[str] | None:
-    """Split a command string into arguments, using shell syntax."""
     try:
         return None if value is None else shlex.split(value)
     except ValueError as error:
@@ -74,47 +73,48 @@ options: Decorator = option_group(
         "--autoscale",
         type=AUTOSCALE,
         shape=lambda found: found or None,
-        help="Let the number of tasks follow their load, as min=2,max=10,cpu=70%; none ends that",
+        help="Autoscaling policy (e.g. min=2,max=10,cpu=70%), or none to disable autoscaling",
     ),
     field_option(
         "EndpointSpec.Mode",
         "--endpoint-mode",
         type=grammar.Choice(["vip", "dnsrr"]),
-        help="How the service's name resolves (default vip)",
+        help="Endpoint mode for service discovery (default vip)",
     ),
     field_option(
-        f"{CONTAINER_SPEC}.Command", "--entrypoint", callback=split_shell_command, help="Replace the image's ENTRYPOINT"
+        f"{CONTAINER_SPEC}.Command",
+        "--entrypoint",
+        callback=split_shell_command,
+        help="Override the image's ENTRYPOINT",
     ),
     healthcheck_options(HEALTHCHECK_SPEC),
-    field_option(f"{CONTAINER_SPEC}.Hostname", "--hostname", help="Host name of the containers; may be a template"),
+    field_option(f"{CONTAINER_SPEC}.Hostname", "--hostname", help="Container hostname; supports templates"),
     field_flag(
         f"{CONTAINER_SPEC}.Init",
         "--init",
         help="Run an init process in the container, which forwards signals and reaps processes",
     ),
     field_option(f"{CONTAINER_SPEC}.Isolation", "--isolation", help="Isolation technology"),
-    field_option(f"{_LIMITS}.NanoCPUs", "--limit-cpu", type=NANO_CPUS, help="CPU limit, as 1.5"),
-    field_option(f"{_LIMITS}.MemoryBytes", "--limit-memory", type=BYTES, help="Memory limit, as 512m"),
-    field_option(f"{_LIMITS}.Pids", "--limit-pids", type=int, help="Limit on the number of processes; 0 for none"),
-    field_option("TaskTemplate.LogDriver.Name", "--log-driver", help="Log driver"),
+    field_option(f"{_LIMITS}.NanoCPUs", "--limit-cpu", type=NANO_CPUS, help="CPU limit (e.g. 1.5)"),
+    field_option(f"{_LIMITS}.MemoryBytes", "--limit-memory", type=BYTES, help="Memory limit (e.g. 512m)"),
+    field_option(f"{_LIMITS}.Pids", "--limit-pids", type=int, help="Maximum number of processes (0 for unlimited)"),
+    field_option("TaskTemplate.LogDriver.Name", "--log-driver", help="Logging driver"),
     field_list(
-        "TaskTemplate.LogDriver.Options", "--log-opt", type=PAIR, shape=pairs_to_dict, help="Option of the log driver"
+        "TaskTemplate.LogDriver.Options", "--log-opt", type=PAIR, shape=pairs_to_dict, help="Logging driver option"
     ),
-    grammar.option("--max-concurrent", type=UINT, help="Number of a job's tasks that run at once"),
-    field_flag(
-        "OneByOne", "--one-by-one", help="Start replicas one after another, each once the one before is healthy"
-    ),
+    grammar.option("--max-concurrent", type=UINT, help="Number of job tasks to run concurrently"),
+    field_flag("OneByOne", "--one-by-one", help="Start replicas sequentially, each after the previous one is healthy"),
     field_option(
         "Schedule.Overlap",
         "--overlap",
         type=grammar.Choice(["allow", "forbid", "replace"]),
-        help="What becomes of a job's run whose time comes while another one goes on (default allow)",
+        help="What to do if a scheduled run is due while another is still running (default allow)",
     ),
     field_option(
         f"{CONTAINER_SPEC}.OomScoreAdj",
         "--oom-score-adj",
         type=int,
-        help="Kernel's preference for killing the container when memory runs out, -1000 to 1000",
+        help="Adjust the container's OOM score (-1000 to 1000)",
     ),
     field_flag(f"{CONTAINER_SPEC}.ReadOnly", "--read-only", help="Mount the root file system read-only"),
     grammar.option("--replicas", type=UINT, help="Number of tasks"),
@@ -130,13 +130,13 @@ options: Decorator = option_group(
         f"{_RESTART_POLICY}.Condition",
         "--restart-condition",
         type=grammar.Choice(["none", "on-failure", "any"]),
-        help="After which ends a task is replaced (default any)",
+        help="Condition under which a task is restarted (default any)",
     ),
     field_option(
         f"{_RESTART_POLICY}.Delay",
         "--restart-delay",
         type=DURATION,
-        help="Delay before a task is replaced (default 5s)",
+        help="Delay between restart attempts (default 5s)",
     ),
     field_option(
         f"{_RESTART_POLICY}.MaxAttempts",
@@ -148,34 +148,36 @@ options: Decorator = option_group(
         f"{_RESTART_POLICY}.Window", "--restart-window", type=DURATION, help="Time window in which restarts are counted"
     ),
     _rollout_options("rollback"),
-    field_option("Schedule.Cron", "--schedule", help="When a job runs, as cron has it: '0 3 * * *', @daily"),
+    field_option("Schedule.Cron", "--schedule", help="Cron schedule for a job (e.g. '0 3 * * *' or @daily)"),
     field_option(
         "Schedule.StartDeadline",
         "--start-deadline",
         type=DURATION,
-        help="How late a job's run may start that was missed (default: however late)",
+        help="Deadline for starting a missed scheduled run (default: no deadline)",
     ),
     field_option(
         f"{CONTAINER_SPEC}.StopGracePeriod",
         "--stop-grace-period",
         type=DURATION,
-        help="Time for a clean stop before the container is killed",
+        help="Time to wait for a graceful stop before killing the container",
     ),
-    field_option(f"{CONTAINER_SPEC}.StopSignal", "--stop-signal", help="Signal that stops the container"),
-    field_option("Schedule.Timezone", "--timezone", help="Time zone of the schedule, as Europe/Berlin (default UTC)"),
-    field_flag(f"{CONTAINER_SPEC}.TTY", "-t", "--tty", help="Allocate a terminal"),
+    field_option(f"{CONTAINER_SPEC}.StopSignal", "--stop-signal", help="Signal to stop the container"),
+    field_option(
+        "Schedule.Timezone", "--timezone", help="Time zone of the schedule, such as Europe/Berlin (default UTC)"
+    ),
+    field_flag(f"{CONTAINER_SPEC}.TTY", "-t", "--tty", help="Allocate a pseudo-TTY"),
     field_option(
         "Canary.Tasks",
         "--update-canary",
         type=UINT,
-        help="Number of tasks that an update replaces first; the others follow as --update-then says (default 0: all at once)",
+        help="Number of canary tasks to update first; see --update-then (default 0: no canary)",
     ),
     _rollout_options("update"),
     field_option(
         "Canary.Quiet",
         "--update-then",
         type=APPROVE_OR_DURATION,
-        help="When the other tasks follow: once you approve it, or after a while without a failure (default approve)",
+        help="When to update the remaining tasks: on approval, or after this long without a canary failure (default approve)",
     ),
     field_option(f"{CONTAINER_SPEC}.User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group"),
     field_option(f"{CONTAINER_SPEC}.Dir", "-w", "--workdir", help="Working directory in the container"),

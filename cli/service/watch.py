@@ -77,6 +77,5 @@ class ConvergenceWatcher:
 def wait_for_service(
     client: Client, service_id: str, *, detach: bool, quiet: bool = False, rollback: bool = False
 ) -> None:
-    """Wait for a service to converge, unless `detach`."""
     if not detach:
         ConvergenceWatcher(client, service_id, quiet=quiet, rollback=rollback).run()

@@ -43,7 +43,6 @@ class StepProgress:
         return decoded
 
     def flush_output(self) -> list[str]:
-        """Return any output after the last newline as a final line."""
         return self.append_output(b"\n") if self._partial_line else []
 
 

@@ -24,7 +24,7 @@ def save_stream(fetch: Callable[[], Response], output: str) -> None:
             _write_chunks(response.chunks(), sys.stdout.buffer)
         return
     if os.path.isdir(output) or not os.path.isdir(os.path.dirname(output) or "."):
-        raise CliError(f"invalid output path {output!r}: the name of a file in an existing folder is needed")
+        raise CliError(f"invalid output path {output!r}: must be a file in an existing directory")
     if os.path.exists(output) and not os.path.isfile(output):
         with fetch() as response, open(output, "wb") as file:
             _write_chunks(response.chunks(), file)
@@ -46,7 +46,6 @@ def _save_atomically(fetch: Callable[[], Response], output: str) -> None:
 
 
 def read_chunks(file: BinaryIO) -> Iterator[bytes]:
-    """Read the rest of a file in chunks."""
     return iter(lambda: file.read(CHUNK_SIZE), b"")
 
 
@@ -54,7 +53,7 @@ def open_input(path: str, what: str) -> BinaryIO:
     """Open `path`, or stdin for "" and "-". Raises CliError if that fails or stdin is a terminal."""
     if path in ("", "-"):
         if sys.stdin.isatty():
-            raise CliError(f"requested {what} from a terminal: name a file, or redirect one")
+            raise CliError(f"cannot read {what} from a terminal: specify a file or redirect STDIN")
         return sys.stdin.buffer
     try:
         return open(path, "rb")
@@ -73,7 +72,6 @@ def read_input_text(path: str, what: str) -> str:
 
 
 def read_stdin_text() -> str:
-    """Return all text from stdin. Raises CliError."""
     try:
         return decode_text(sys.stdin.buffer.read())
     except ValueError as error:

@@ -23,7 +23,6 @@ def format_container_ports(ports: Iterable[Mapping[str, Any]]) -> str:
 
 
 def _next_in_range(run: _PortRange) -> tuple[str, str, int, int]:
-    """Return the port that would extend the range by one."""
     ip, protocol, private, public, length = run
     return ip, protocol, private + length, public + length if public else 0
 

@@ -39,7 +39,6 @@ class StatusArea:
         self.finish()
 
     def update(self, lines: Iterable[str]) -> None:
-        """Replace the status lines."""
         before, self._lines = self._lines, [*lines]
         if self.live:
             self._draw()
@@ -97,7 +96,7 @@ class StatusLines(StatusArea):
         self._use_color = should_use_color(sys.stderr)
 
     def set_status(self, name: str, text: str, color: str = "", *, passing: bool = False) -> None:
-        """Set the status for a name. A `passing` status is transient and shown only on a terminal."""
+        """Set the status for a name. A `transient` status is shown only on a terminal."""
         if self.live or not passing:
             self._statuses[name] = escape_controls(text.replace("\n", " ")), color if self._use_color else ""
             self.update(

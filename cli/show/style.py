@@ -32,7 +32,6 @@ COLOR_PALETTE = (
 
 
 def is_ansi_terminal(stream: TextIO) -> bool:
-    """Return whether the stream is a terminal that supports escape sequences."""
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 

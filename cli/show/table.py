@@ -20,7 +20,7 @@ _STATE_HEADERS = ("STATUS", "STATE", "CURRENT STATE", "AVAILABILITY", "MANAGER S
 def render_table(
     rows: Sequence[Sequence[str]], width: int | None = None, colour: bool = False, spare: Collection[str] = ()
 ) -> list[str]:
-    """Return the lines of a table whose first row is the header. Columns in `spare` are truncated first; none are if `width` is None."""
+    """Return the lines of a table whose first row is the header, truncated to `width` starting with the `shrink_first` columns."""
     widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
     if width is not None:
         headers = [len(title) for title in rows[0]]

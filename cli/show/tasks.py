@@ -41,7 +41,6 @@ class NameResolver:
         return f"{service}.{task.get('Slot') or task.get('NodeID') or ''}"
 
     def fetch_task(self, task_id: str) -> Task:
-        """Fetch a task. Raises ApiError if it no longer exists."""
         task: Task = self._client.get(object_path("tasks", task_id))
         return task
 

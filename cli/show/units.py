@@ -46,5 +46,4 @@ def short_id(text: str, length: int = 12) -> str:
 
 
 def ellipsize(text: str, width: int) -> str:
-    """Truncate text to `width` characters, marking a cut with an ellipsis."""
     return text if len(text) <= width else text[: max(width - 1, 0)] + "…"

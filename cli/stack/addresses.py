@@ -26,7 +26,7 @@ Service = dict[str, Any]
 
 
 def print_service_addresses(node: DeployNode, stack: str, names: Collection[str], *, every: bool = False) -> None:
-    """Print a line to stderr for each named service that has addresses, or for all of them if `every`."""
+    """Print each named service's addresses to stderr. Services without any are skipped, unless `include_empty`."""
     services = _wait_for_ports(node.client, stack)
     by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
     if any(service.get("URLs") for name, service in services.items() if name in names):
@@ -55,7 +55,7 @@ def service_addresses(node: DeployNode, service: Service) -> Iterator[str]:
     for port in sorted(ports, key=lambda port: int(port["PublishedPort"])):
         number, protocol = port["PublishedPort"], port["Protocol"]
         if port.get("PublishMode") == "host" and not node.is_only_node:
-            yield f"port {number}/{protocol} of its tasks' nodes"
+            yield f"port {number}/{protocol} on each node that runs a task"
             continue
         address = port.get("HostIP") or node.client.host
         host_port = join_host_port("localhost" if address in ("127.0.0.1", "0.0.0.0", "::") else address, str(number))

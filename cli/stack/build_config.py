@@ -85,9 +85,9 @@ def plan_builds(project: Project) -> dict[str, ServiceBuild]:
             for context, other in build.context_services.items():
                 where = f"services.{name}.build.additional_contexts.{context}"
                 if other not in services:
-                    raise ComposeError(where, f"service {other!r} is not in the project")
+                    raise ComposeError(where, f"service {other!r} is not defined in the project")
                 if other not in builds and not services[other].get("image"):
-                    raise ComposeError(where, f"service {other!r} has neither an image nor a build")
+                    raise ComposeError(where, f"service {other!r} has neither an image nor a build section")
         needed = _with_build_dependencies(builds, [*(project.only or builds), *find_image_builders(project).values()])
         try:
             order = TopologicalSorter(
@@ -96,9 +96,7 @@ def plan_builds(project: Project) -> dict[str, ServiceBuild]:
             return {name: builds[name] for name in order if name in needed}
         except CycleError as error:
             cycle = " → ".join(reversed(error.args[1]))
-            raise ComposeError(
-                f"services.{error.args[1][0]}.build", f"it would be built with its own image: {cycle}"
-            ) from None
+            raise ComposeError(f"services.{error.args[1][0]}.build", f"build dependency cycle: {cycle}") from None
 
 
 def _with_build_dependencies(builds: Mapping[str, ServiceBuild], names: Iterable[str]) -> set[str]:
@@ -122,7 +120,7 @@ def _parse_build(value: Any, compose: Compose, where: str) -> ServiceBuild:
     query["buildargs"] = json.dumps({n: compose.env.get(n) if v is None else v for n, v in arguments.items()})
     platforms = as_str_list(config.get("platforms"), f"{where}.platforms")
     if len(platforms) > 1:
-        raise ComposeError(f"{where}.platforms", "one platform can be built at a time: name one")
+        raise ComposeError(f"{where}.platforms", "multi-platform builds are not supported: specify one platform")
     inline = (
         as_str(config["dockerfile_inline"], f"{where}.dockerfile_inline") if config.get("dockerfile_inline") else None
     )
@@ -143,7 +141,7 @@ def _parse_secret(value: Any, compose: Compose, where: str) -> tuple[str, bytes]
     config = value if isinstance(value, dict) else {"source": as_str(value, where)}
     source = as_str(config.get("source"), where)
     if source not in compose["secrets"]:
-        raise ComposeError(where, f"secret {source!r} is not defined under secrets")
+        raise ComposeError(where, f"secret {source!r} is not defined in the top-level secrets section")
     return as_str(config.get("target"), where) or source, read_content(compose, "secrets", source)
 
 
@@ -151,7 +149,7 @@ def _parse_contexts(value: Any, compose: Compose, where: str) -> dict[str, str]:
     contexts = {}
     for name, location in as_pairs(value, where).items():
         if not location:
-            raise ComposeError(where, f"{name} has no place: write {name}=PLACE", at=f"{where}.{name}")
+            raise ComposeError(where, f"context {name} has no location: expected {name}=LOCATION", at=f"{where}.{name}")
         contexts[name] = compose.resolve_path(location) if is_local_context(location) else location
     return contexts
 

@@ -80,7 +80,8 @@ def find_built_images(node: DeployNode, project: Project) -> dict[str, tuple[str
             image = _target_image_name(project, name, registry)
             if (result := _find_built_image(node.client, image, in_registry=bool(registry))) is None:
                 raise CliError(
-                    f"service {name} has no image: {image} was never built. Leave --no-build out", EXIT_BUILD_FAILED
+                    f"service {name} has no image: {image} has not been built. Run again without --no-build",
+                    EXIT_BUILD_FAILED,
                 )
             results[name] = result
     return results
@@ -90,8 +91,8 @@ def _push_registry(node: DeployNode, builds: Collection[str]) -> str:
     """Return the registry to push to, or "" to keep images local. Raises CliError if other nodes could not pull them."""
     if not node.registry and not node.is_only_node:
         raise CliError(
-            f"service {next(iter(builds))} is built here, and the cluster's other nodes cannot get its image: this node's registry "
-            "is off. Start the daemon with --registry localhost:5000",
+            f"cannot distribute the image of service {next(iter(builds))} to other nodes because the registry is "
+            "disabled on this node: start the daemon with --registry localhost:5000",
             EXIT_BUILD_FAILED,
         )
     return node.registry
@@ -150,14 +151,13 @@ def _reporting_build_errors(project: Project, service: str) -> Iterator[None]:
             raise
         reason = error.reason if isinstance(error, ApiError) else error.message
         if isinstance(error, DockerfileNotFound):
-            reason = f"there is no {error.path}: name the Dockerfile by build.dockerfile"
+            reason = f"{error.path} does not exist: set build.dockerfile to the path of the Dockerfile"
         raise CliError(
             project.compose.format_error(ComposeError(f"services.{service}.build", reason)), EXIT_BUILD_FAILED
         ) from None
 
 
 def _build_image(client: Client, build: ServiceBuild, image: str, display: BuildDisplay) -> str:
-    """Build one image and return its ID."""
     id = ""
     with stream_build(client, build.query | {"t": [image, *build.query["t"]]}, build.sources) as events:
         for event in events:
@@ -174,7 +174,7 @@ def _push_image(client: Client, image: str, service: str, lines: StatusLines) ->
     with client.stream("POST", image_path(repository, "push"), query={"tag": tag}, headers=_ANONYMOUS_AUTH) as response:
         for message in response.iter_json():
             if message.get("error"):
-                raise ApiError(500, f"pushing {image} failed: {message['error']}", EXIT_BUILD_FAILED)
+                raise ApiError(500, f"failed to push {image}: {message['error']}", EXIT_BUILD_FAILED)
             digest = (message.get("aux") or {}).get("Digest") or digest
             if detail := message.get("progressDetail"):
                 parts[str(message.get("id"))] = detail

@@ -61,14 +61,13 @@ class StackLogs:
         time.sleep(STACK_POLL_INTERVAL)  # let the last lines arrive
 
     def follow_in_background(self, monitor: DeploymentMonitor) -> None:
-        """Stream logs in a daemon thread until the process exits."""
         threading.Thread(target=self._follow_reporting_errors, args=(monitor,), daemon=True).start()
 
     def _follow_reporting_errors(self, monitor: DeploymentMonitor) -> None:
         try:
             self.follow(monitor, restarts=True)
         except CliError as error:
-            _print_status(f"the logs broke off: {error.message}")
+            _print_status(f"log stream interrupted: {error.message}")
 
     def _stream_service_logs(self, service: Service, prefixer: LogPrefixer, follow: bool) -> None:
         tty = bool((service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}).get("TTY"))
@@ -78,7 +77,7 @@ class StackLogs:
                 self._client, object_path("services", service["ID"], "logs"), query, prefixer, details=False, tty=tty
             )
         except CliError as error:
-            _print_status(f"the logs of {compose_service_name(service)} broke off: {error.message}")
+            _print_status(f"log stream of {compose_service_name(service)} interrupted: {error.message}")
 
 
 def _print_status(text: str) -> None:

@@ -20,7 +20,7 @@ STATUS_REPORT_INTERVAL = 10.0  # seconds between reports of how long a service h
 
 
 class DeploymentMonitor:
-    """Monitors the services in a deployment plan. `calm` caps the seconds for which new tasks are monitored once they are up."""
+    """Monitors the services in a deployment plan. New tasks are monitored for at most `max_monitor_period` seconds once up."""
 
     def __init__(self, client: Client, plan: dict[str, Any], calm: float = math.inf) -> None:
         steps = {step["Name"]: step for step in plan["Steps"] if step["Kind"] == "service"}
@@ -45,9 +45,9 @@ class DeploymentMonitor:
         for service, health in fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"]):
             name, update = service["Spec"]["Name"], service.get("UpdateStatus") or {}
             if name in self._changed_services and update.get("State", "").startswith("rollback"):
-                health = health._replace(state="failed", why=summarize_update_failure(update["Message"]))
+                health = health._replace(state="failed", reason=summarize_update_failure(update["Message"]))
             if name in self._services_with_new_tasks and health.is_healthy and not self._is_stable(service, health):
-                health = health._replace(state="changing", why="watched for a moment")
+                health = health._replace(state="changing", reason="verifying that tasks are stable")
             elif not health.is_healthy:
                 self._healthy_since.pop(name, None)
             if name in self._planned_services:
@@ -59,15 +59,14 @@ class DeploymentMonitor:
         return time.monotonic() - since >= min(monitor_period(service, health), self._max_monitor_period)
 
     def wait_until_converged(self, lines: StatusLines, *, limit: float = 0, strict: bool = False) -> bool:
-        """Wait until all services converge, one fails, or `limit` seconds pass. Return whether they converged.
-
+        """Wait until all services converge, one fails, or `timeout` seconds pass. Return whether they converged.
         With `strict`, raise CliError instead of returning False.
         """
         started_at = time.monotonic()
         while True:
             states = self.poll_health()
             failures = {name: health.failure for name, health in states.items() if health.failure}
-            failures |= dict.fromkeys(sorted(self._expected_services - states.keys()), "somebody removed it meanwhile")
+            failures |= dict.fromkeys(sorted(self._expected_services - states.keys()), "removed during the deployment")
             for name, health in states.items():
                 lines.set_status(name, *self._status_line(name, health, strict=strict))
             converged = not failures and all(health.is_healthy for health in states.values())
@@ -82,7 +81,9 @@ class DeploymentMonitor:
                 if not health.is_healthy
             ]
             errors = [f"service {name}: {failure}" for name, failure in failures.items()]
-            raise CliError("\n".join(errors or [f"not as wanted after {limit:g} s:", *pending]))
+            raise CliError(
+                "\n".join(errors or [f"timed out after {limit:g}s waiting for services to converge:", *pending])
+            )
         return converged
 
     def wait_until_started(self, lines: StatusLines) -> None:
@@ -115,7 +116,7 @@ class DeploymentMonitor:
     def _status_line(self, name: str, health: ServiceHealth, *, strict: bool) -> tuple[str, str]:
         """Return a service's status text and color. With `strict`, omit the failure reason, which the raised error contains."""
         if health.failure:
-            return health._replace(why="").summary if strict else health.failure, "red"
+            return health._replace(reason="").summary if strict else health.failure, "red"
         if health.is_healthy:
             return health.summary, "green"
         if self._last_status.get(name, ("",))[0] != health.summary:

@@ -32,7 +32,6 @@ class DeployNode:
 
     @property
     def is_only_node(self) -> bool:
-        """Whether this is the cluster's only node."""
         return ((self._info.get("Swarm") or {}).get("Nodes") or 1) <= 1
 
     @property

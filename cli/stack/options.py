@@ -14,7 +14,7 @@ from cli.flags.types import ValueType
 def _parse_scale(text: str) -> tuple[str, int]:
     name, _, number = text.partition("=")
     if not name or not number.isdecimal():
-        raise ValueError(f"invalid scale {text!r}: write SERVICE=NUMBER")
+        raise ValueError(f"invalid scale {text!r}: expected SERVICE=NUMBER")
     return name, int(number)
 
 
@@ -25,15 +25,19 @@ project_options = option_group(
         "files",
         multiple=True,
         metavar="FILE",
-        help="Compose file (default compose.yaml, here or above)",
+        help="Compose file (default: compose.yaml in this directory or a parent)",
     ),
     grammar.option(
-        "-p", "--project-name", "project", default="", metavar="NAME", help="Name of the stack (default: the folder's)"
+        "-p", "--project-name", "project", default="", metavar="NAME", help="Stack name (default: the directory name)"
     ),
     grammar.option(
-        "--env-file", "env_files", multiple=True, metavar="FILE", help="Variables for the file (default .env)"
+        "--env-file",
+        "env_files",
+        multiple=True,
+        metavar="FILE",
+        help="File with variables for interpolation (default .env)",
     ),
-    grammar.option("--profile", "profiles", multiple=True, metavar="NAME", help="Include services of this profile"),
+    grammar.option("--profile", "profiles", multiple=True, metavar="NAME", help="Enable a profile"),
 )
 service_options = option_group(
     grammar.option(
@@ -41,13 +45,12 @@ service_options = option_group(
         "scales",
         multiple=True,
         type=ValueType("SERVICE=NUMBER", _parse_scale),
-        help="Number of a service's tasks, instead of the file's",
+        help="Override the number of replicas of a service",
     ),
     names_argument("SERVICE", required=False),
 )
 
 
 def project_options_from(options: dict[str, Any]) -> ProjectOptions:
-    """Build ProjectOptions from a command's parsed parameters."""
     selectors = (options["files"], options["project"], options["env_files"], options["profiles"])
     return ProjectOptions(*selectors, options.get("names", ()), options.get("scales", ()))

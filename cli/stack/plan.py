@@ -22,13 +22,13 @@ def format_plan(plan: Plan) -> list[str]:
     """Return the lines of a plan. Services come last, because readers care most about them."""
     steps = [(_display_action(step), step) for step in plan["Steps"] if _display_action(step) in _ACTION_MARKERS]
     if not steps:
-        return [f"Nothing changes: {plan['Name']} is as the file says"]
+        return [f"No changes: stack {plan['Name']} is up to date"]
     ordered = sorted(steps, key=lambda pair: pair[1]["Kind"] == "service")
     counts = Counter(action for action, _ in steps)
     summary = ", ".join(f"{counts[action]} {label}" for action, label in _ACTION_SUMMARIES.items() if counts[action])
     restarts = sum(step.get("Restarts", 0) for action, step in steps if action != _RERUN)
     return [line for action, step in ordered for line in _format_step(action, step)] + [
-        f"{summary}; {restarts or 'no'} running task{'' if restarts == 1 else 's'} restart{'s' if restarts == 1 else ''}"
+        f"{summary}; {restarts or 'no'} running task{'' if restarts == 1 else 's'} will restart"
     ]
 
 
@@ -51,8 +51,8 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
     if restarts := step.get("Restarts"):
         tasks = "1 task" if restarts == 1 else f"{restarts} tasks"
         first = f", {step['First']} of them first" if step.get("First") else ""
-        why = f"restart{'s' if restarts == 1 else ''}{first}: {', '.join(map(escape_controls, step.get('Why') or []))}"
-        yield f"    {tasks} {'ended, and will run again' if action == _RERUN else why}"
+        why = f"will restart{first}: {', '.join(map(escape_controls, step.get('Why') or []))}"
+        yield f"    {tasks} {'exited and will run again' if action == _RERUN else why}"
     if error := step.get("Trouble"):
         yield f"    {colorize(error, 'red') if should_use_color() else error}"
 

@@ -120,7 +120,7 @@ def send_deployment(
     except ApiError as error:
         if error.status == 404:
             raise CliError(
-                "this daemon knows no stacks: it is not Shoal's, or of an earlier release, to be upgraded first"
+                "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
             ) from None
         errors = error.response_body.get("Faults") if isinstance(error.response_body, dict) else None
         if not errors:

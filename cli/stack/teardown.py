@@ -38,16 +38,13 @@ def remove_stack(client: Client, name: str, *, volumes: bool = False) -> None:
     for step in steps:
         if step["Kind"] == "volume":
             removed = _wait_for_volume_removal(client, step["Name"])
-            status = ("removed", "green") if removed else ("goes when no container uses it any more", "yellow")
+            status = ("removed", "green") if removed else ("will be removed when it is no longer in use", "yellow")
             lines.set_status(f"volume {step['Name']}", *status)
     lines.finish()
 
 
 def _wait_for_volume_removal(client: Client, volume: str) -> bool:
-    """Wait for a volume to disappear from this node, and return whether it did.
-
-    Other nodes remove it too; those that are down do so when they return.
-    """
+    """Return whether a volume disappeared from this node in time. Other nodes remove it too, when they are next up."""
     deadline = time.monotonic() + VOLUME_REMOVAL_TIMEOUT
     while time.monotonic() < deadline:
         try:

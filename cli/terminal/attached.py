@@ -56,7 +56,7 @@ def _parse_key(part: str, text: str) -> int:
     if part.lower().startswith("ctrl-") and len(control) == 1 and control in "abcdefghijklmnopqrstuvwxyz@[\\]^_":
         return ord(control.upper()) - 64
     raise ValueError(
-        f"invalid detach keys {text!r}: write letters or ctrl-LETTER with commas between, as ctrl-p,ctrl-q"
+        f"invalid detach keys {text!r}: expected comma-separated letters or ctrl-LETTER (e.g. ctrl-p,ctrl-q)"
     )
 
 

@@ -23,7 +23,7 @@ _READ_EVENTS = select.POLLIN | select.POLLHUP | select.POLLERR
 
 
 class StreamPump:
-    """Relays one attached session. `stdin` is a file descriptor, or None for no input. `typed` is called with the data read from it."""
+    """Relays one attached session. `stdin` is a file descriptor, or None for no input. `on_input` receives the data read."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class StreamPump:
             while self._run_once():
                 pass
         except (ConnectionError, TimeoutError) as error:
-            raise ConnectError(f"the connection to the daemon broke: {error.strerror or error}") from None
+            raise ConnectError(f"lost connection to the daemon: {error.strerror or error}") from None
         finally:
             self._connection.close()
 

@@ -9,9 +9,8 @@ from cli.api.errors import CliError
 
 
 def check_terminal(stdin: bool, tty: bool) -> None:
-    """Raise CliError if stdin is to be attached to a container's TTY but is not a terminal."""
     if stdin and tty and not sys.stdin.isatty():
-        raise CliError("the input device is not a TTY: leave out -t, or run this from a terminal")
+        raise CliError("the input device is not a TTY: omit -t, or run the command from a terminal")
 
 
 def console_size() -> tuple[int, int]:

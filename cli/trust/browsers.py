@@ -22,8 +22,8 @@ from cli.trust.stores import (
 
 CHROMIUM, FIREFOX = "Chromium, Chrome", "Firefox"
 CERTUTIL_MISSING_MESSAGE = (
-    "certutil is missing: install libnss3-tools (Debian, Ubuntu), nss-tools (Fedora, RHEL, Alpine), nss (Arch) "
-    "or mozilla-nss-tools (SUSE)"
+    "certutil not found: install libnss3-tools (Debian, Ubuntu), nss-tools (Fedora, RHEL, Alpine), nss (Arch) or "
+    "mozilla-nss-tools (SUSE)"
 )
 _CHROMIUM_DEFAULT_DB = ".pki/nssdb"  # all Chromium versions use it if it exists
 _NSS_DB_GLOBS = {  # relative to HOME; Flatpak's Chromium has none
@@ -139,7 +139,7 @@ class BrowserTrustStore:
             raise _CommandError(str(error)) from None
         if "SEC_ERROR_BAD_PASSWORD" in result.stderr:
             raise _CommandError(
-                "it has a password: import the file of `shoal web trust --print` in the browser's settings"
+                "the store is password-protected: import the output of `shoal web trust --print` in the browser's settings"
             )
         if result.returncode:
             raise _CommandError(result.stderr.strip().rpartition("\n")[2] or f"{args[0]} failed")

@@ -15,10 +15,7 @@ ADDED, ALREADY_PRESENT, REMOVED, NOT_PRESENT = "added", "was there already", "re
 
 
 class TrustResult(NamedTuple):
-    """Describes the outcome for one store at the path `place`.
-
-    `done` is the status on success. `trouble` is the error message with the next step, or "" on success.
-    """
+    """Describes the outcome for one store: a `status` on success, otherwise an `error` that includes the next step."""
 
     store: str
     place: str
@@ -41,5 +38,5 @@ def certificate_name(pem: str) -> str:
     _, begin, rest = pem.partition("-----BEGIN CERTIFICATE-----")
     body, end, _ = rest.partition("-----END CERTIFICATE-----")
     if not begin or not end:
-        raise ValueError("this is no certificate in PEM")
+        raise ValueError("not a PEM certificate")
     return f"{CERT_NAME_PREFIX}{hashlib.sha256(b64decode(body)).hexdigest()[:16]}"

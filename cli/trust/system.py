@@ -61,7 +61,7 @@ class SystemTrustStore:
 
     def _apply_change(self, status: str, change: Callable[[], None], *flags: str) -> TrustResult:
         if not os.access(self._directory, os.W_OK):
-            return self._result(trouble="only root may change it: run this command once more with sudo")
+            return self._result(trouble="root privileges are required: run this command again with sudo")
         try:
             change()
             command = [self._command, *flags]

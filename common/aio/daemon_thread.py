@@ -18,7 +18,7 @@ def run_in_daemon_thread(work: Callable[[], T], name: str) -> Future[T]:
     def run() -> None:
         try:
             future.set_result(work())
-        except Exception as error:  # noqa: BLE001 (whoever waits gets it)
+        except Exception as error:  # noqa: BLE001 (passed on through the future)
             future.set_exception(error)
 
     Thread(target=run, name=name, daemon=True).start()

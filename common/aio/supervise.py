@@ -30,5 +30,5 @@ async def supervise(name: str, work: Callable[[], Awaitable[None]]) -> None:
             reason = "; ".join(str(error) or type(error).__name__ for error in leaf_exceptions(errors))
         if clock() - started_at > _BACKOFF_RESET_AFTER:
             backoff.reset()
-        log.warning("background work failed, trying again", work=name, error=reason, seconds=backoff.delay)
+        log.warning("background task failed, retrying", work=name, error=reason, seconds=backoff.delay)
         await asyncio.sleep(backoff.next_delay())

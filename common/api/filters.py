@@ -33,7 +33,7 @@ class Filters:
             raise InvalidArgument(f"invalid filters {text!r}: {error}") from None
         for name in raw:
             if name not in supported:
-                raise InvalidArgument(f"invalid filter {name!r}: known are {', '.join(sorted(supported))}")
+                raise InvalidArgument(f"invalid filter {name!r}: supported filters are {', '.join(sorted(supported))}")
         return cls(
             {n: [key for key, on in v.items() if on] if isinstance(v, dict) else v or () for n, v in raw.items()}
         )

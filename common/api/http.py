@@ -98,7 +98,7 @@ async def read_json(request: web.Request, kind: type[T]) -> T:
     Unknown fields are recorded for `unknown_field_warnings`.
     """
     if (request.content_length or 0) > MAX_JSON_BODY:
-        raise TooLarge(f"the request's body is larger than {MAX_JSON_BODY} bytes")
+        raise TooLarge(f"request body exceeds {MAX_JSON_BODY} bytes")
     data = await request.read()
     if data and request.content_type not in ("application/json", "application/octet-stream"):
         raise InvalidArgument(f"unsupported Content-Type header ({request.content_type}): must be 'application/json'")
@@ -115,18 +115,16 @@ def record_unknown_fields(request: web.Request, names: Sequence[str]) -> None:
 
 
 def unknown_field_warnings(request: web.Request) -> list[str]:
-    """Return a warning for each unknown field in the request body, to include in the response."""
-    return [f"unknown field {name!r} in the request's body: it is ignored" for name in request.get(_UNKNOWN_FIELDS, ())]
+    return [f"ignoring unknown field {name!r} in the request body" for name in request.get(_UNKNOWN_FIELDS, ())]
 
 
 def _truncate_names(names: Sequence[str]) -> list[str]:
-    """Limit the number and length of client-supplied names."""
     return [name if len(name) <= _MAX_NAME_LENGTH else name[:_MAX_NAME_LENGTH] + "…" for name in names[:_MAX_NAMES]]
 
 
 async def read_large_body(request: web.Request, limit: int = MAX_LARGE_BODY) -> bytes:
     """Read a body that may exceed the JSON limit. Raises TooLarge."""
-    return await read_bounded(request.content, limit, "the request's body")
+    return await read_bounded(request.content, limit, "request body")
 
 
 async def read_bounded(stream: StreamReader, limit: int, subject: str) -> bytes:
@@ -135,7 +133,7 @@ async def read_bounded(stream: StreamReader, limit: int, subject: str) -> bytes:
     async for chunk in stream.iter_any():
         data += chunk
         if len(data) > limit:
-            raise TooLarge(f"{subject} is larger than {limit} bytes")
+            raise TooLarge(f"{subject} exceeds {limit} bytes")
     return bytes(data)
 
 
@@ -154,24 +152,22 @@ def query_bool(request: web.Request, name: str, default: bool = False) -> bool:
 
 
 def query_int(request: web.Request, name: str, default: int | None = None) -> int | None:
-    """Parse an integer query parameter. Raises InvalidArgument."""
     text = request.query.get(name, "")
     if not text:
         return default
     try:
         value = int(text)
     except ValueError:
-        raise InvalidArgument(f"invalid value {text!r} of parameter {name!r}: a whole number is needed") from None
+        raise InvalidArgument(f"invalid value {text!r} for parameter {name!r}: must be an integer") from None
     if violation := range_violation(value, INT64):
         raise InvalidArgument(f"parameter {name!r}: {violation}")
     return value
 
 
 def required_query_int(request: web.Request, name: str) -> int:
-    """Parse a required integer query parameter. Raises InvalidArgument."""
     value = query_int(request, name)
     if value is None:
-        raise InvalidArgument(f"parameter {name!r} is missing: a whole number is needed")
+        raise InvalidArgument(f"missing required integer parameter {name!r}")
     return value
 
 
@@ -186,8 +182,7 @@ async def stream_response(
 ) -> web.StreamResponse:
     """Send a chunked response, flushing each chunk. If the client disconnects, close `chunks` and return normally.
 
-    On server shutdown the response ends cleanly. With `whole` it is aborted instead, so that clients cannot mistake it for
-    complete.
+    On server shutdown the response ends cleanly, or with `must_complete` is aborted so that clients notice the truncation.
     """
     response = create_stream_response(request, status=status, headers={"Content-Type": content_type, **(headers or {})})
     await response.prepare(request)
@@ -251,8 +246,8 @@ async def while_connected(request: web.Request) -> AsyncIterator[None]:
         if not scope.expired():
             raise
         if scope not in open_streams:
-            raise _ServerStopping("this daemon stops: try again once it is back") from None
-        raise ConnectionResetError("the client went away") from None
+            raise _ServerStopping("the daemon is shutting down: try again after it restarts") from None
+        raise ConnectionResetError("client disconnected") from None
     finally:
         open_streams.discard(scope)
         timer.cancel()
@@ -260,7 +255,6 @@ async def while_connected(request: web.Request) -> AsyncIterator[None]:
 
 @web.middleware
 async def error_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Convert exceptions from handlers to error responses."""
     try:
         return await handler(request)
     except ShoalError as error:
@@ -268,7 +262,9 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
     except web.HTTPException as error:
         return _error_response(request, _http_error_message(request, error), error.status)
     except web.RequestPayloadError:
-        message = "the request's body is not what its headers say: check Content-Length, Transfer-Encoding and Content-Encoding"
+        message = (
+            "request body does not match its headers: check Content-Length, Transfer-Encoding and Content-Encoding"
+        )
         return _error_response(request, message, InvalidArgument.status)
     except Exception as error:
         if isinstance(error, ConnectionError) and _is_disconnected(request):
@@ -278,7 +274,7 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
             return response
         if isinstance(error, OSError) and error.errno == errno.ENOSPC:
             return _error_response(
-                request, f"no space left on device: {error.filename or 'the data folder'}", NoSpace.status
+                request, f"no space left on device: {error.filename or 'the data directory'}", NoSpace.status
             )
         log.exception("request failed", path=request.path)
         return _error_response(request, mask_credentials(f"internal error: {type(error).__name__}: {error}"), 500)
@@ -329,14 +325,14 @@ def _error_response(request: web.Request, message: str, status: int) -> web.Stre
     if response is None:
         if status < 500:
             log.info(
-                "request refused",
+                "request rejected",
                 method=request.method,
                 path=request.path,
                 status=status,
                 error=message[:_MAX_LOGGED_ERROR],
             )
         return json_response({"message": message}, status)
-    log.warning("answer cut short", path=request.path, error=message)
+    log.warning("response aborted", path=request.path, error=message)
     if request.transport is not None:
         request.transport.abort()  # headers are sent; the client must not treat the partial response as complete
     return response
@@ -346,5 +342,5 @@ def _http_error_message(request: web.Request, error: web.HTTPException) -> str:
     if error.status == 404:
         return "page not found"
     if error.status == 413:
-        return f"the request's body is larger than {MAX_JSON_BODY} bytes"
+        return f"request body exceeds {MAX_JSON_BODY} bytes"
     return f"{request.method} {request.path}: {error.reason}"

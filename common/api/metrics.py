@@ -113,11 +113,10 @@ class MetricsPage:
         self._families.append(family)
 
     def add_process_metrics(self) -> None:
-        """Add the memory usage, CPU time and start time of this process."""
         pages = int(Path("/proc/self/statm").read_text().split()[1])
-        self.gauge("resident_memory_bytes", "Memory of this process", pages * os.sysconf("SC_PAGE_SIZE"))
-        self.counters("cpu_seconds", "Processor time of this process", (), [((), time.process_time())])
-        self.gauge("start_time_seconds", "When this process began, in Unix seconds", _START_TIME)
+        self.gauge("resident_memory_bytes", "Resident memory size in bytes", pages * os.sysconf("SC_PAGE_SIZE"))
+        self.counters("cpu_seconds", "Total user and system CPU time in seconds", (), [((), time.process_time())])
+        self.gauge("start_time_seconds", "Start time of the process since the Unix epoch in seconds", _START_TIME)
 
     def render(self) -> bytes:
         from prometheus_client import CollectorRegistry, generate_latest

@@ -43,7 +43,7 @@ def parse_json(data: bytes | str, kind: type[T], unknown: list[str] | None = Non
     except RecursionError:
         too_deep = True
     if too_deep:
-        raise InvalidArgument(f"invalid JSON: it is more than {MAX_JSON_DEPTH} objects and arrays deep")
+        raise InvalidArgument(f"invalid JSON: nesting exceeds {MAX_JSON_DEPTH} levels")
     return parse_object(raw, kind, unknown)
 
 
@@ -84,7 +84,6 @@ def parse_header(text: str, kind: type[T]) -> T:
 
 
 def encode_header(value: object) -> str:
-    """Encode a value in the format that `parse_header` reads."""
     return urlsafe_b64encode(msgspec.json.encode(value)).decode()
 
 

@@ -19,7 +19,6 @@ _HOP_HEADERS = frozenset(
 
 
 def forwardable_headers(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the headers without those specific to one connection or server."""
     return {name: text for name, text in headers.items() if name.lower() not in _HOP_HEADERS}
 
 

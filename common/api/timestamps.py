@@ -25,7 +25,7 @@ def parse_timestamp_ns(text: str) -> int:
         date = datetime.fromisoformat(text)
     except ValueError:
         raise InvalidArgument(
-            f"invalid time {text!r}: use Unix seconds, an RFC 3339 date or a duration as 10m"
+            f"invalid time {text!r}: use Unix seconds, an RFC 3339 date or a duration such as 10m"
         ) from None
     return int((date if date.tzinfo else date.replace(tzinfo=UTC)).timestamp() * _SECOND)
 

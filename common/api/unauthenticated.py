@@ -67,7 +67,7 @@ async def keep_open(request: web.Request, handler: http.Handler) -> web.StreamRe
 def check_body_size(request: web.Request) -> None:
     """Raise TooLarge if the body is too large or its length is unknown."""
     if request.body_exists and (request.content_length is None or request.content_length > MAX_UNAUTHENTICATED_BODY):
-        raise TooLarge(f"a body of at most {MAX_UNAUTHENTICATED_BODY} bytes, with its length, is needed here")
+        raise TooLarge(f"request body must have a Content-Length of at most {MAX_UNAUTHENTICATED_BODY} bytes")
 
 
 async def read_with_timeout(request: web.Request) -> None:
@@ -76,11 +76,13 @@ async def read_with_timeout(request: web.Request) -> None:
         async with asyncio.timeout(UNAUTHENTICATED_TIMEOUT):
             await request.read()
     except TimeoutError:
-        raise InvalidArgument(f"the request's body did not come within {UNAUTHENTICATED_TIMEOUT:.0f} seconds") from None
+        raise InvalidArgument(
+            f"timed out reading the request body after {UNAUTHENTICATED_TIMEOUT:.0f} seconds"
+        ) from None
 
 
 def _abort_if_idle(connection: web.RequestHandler, deadline: float) -> None:
-    """Abort an idle unauthenticated connection. Until the handshake deadline `deadline`, it may not have a transport yet."""
+    """Abort an idle unauthenticated connection. Until the handshake's `deadline`, it may not have a transport yet."""
     transport, loop = connection.transport, asyncio.get_running_loop()
     if transport is None and loop.time() < deadline:
         loop.call_later(UNAUTHENTICATED_TIMEOUT, _abort_if_idle, connection, deadline)

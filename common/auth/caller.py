@@ -31,7 +31,6 @@ _current: ContextVar[Caller] = ContextVar("caller", default=DAEMON)
 
 
 def current() -> Caller:
-    """Return the caller of the request being served."""
     return _current.get()
 
 
@@ -41,12 +40,10 @@ def set_caller(caller: Caller) -> None:
 
 
 def caller_headers() -> dict[str, str]:
-    """Return the headers that identify the current caller to a manager."""
     caller = current()
     return {} if caller == DAEMON else {CALLER_HEADER: urlsafe_b64encode(msgspec.json.encode(caller)).decode()}
 
 
 def caller_from_headers(headers: Mapping[str, str]) -> Caller:
-    """Return the caller that a daemon identified in its request to the manager."""
     text = headers.get(CALLER_HEADER)
     return msgspec.json.decode(urlsafe_b64decode(text), type=Caller) if text else DAEMON

@@ -16,7 +16,6 @@ _CONTAINER_CONTEXT = b"shoal: containers of tasks"
 
 
 def derive_grant_key(cluster_key: bytes, node_id: str, salt: bytes = b"") -> bytes:
-    """Derive the key with which a node verifies grants."""
     return hmac.digest(cluster_key + salt, _BLOB_CONTEXT + node_id.encode(), "sha256")
 
 
@@ -34,7 +33,7 @@ def _container_key(key: bytes) -> bytes:
 
 
 def issue_grant(key: bytes, requester: str, digest: bytes, *, proved: bool, now: float) -> str:
-    """Issue a grant for `requester` to present to the node that owns `key`. `proved` allows private content. `now` is in Unix seconds."""
+    """Issue a grant for `requester` to present to the node that owns `key`. `now` is in Unix seconds."""
     claims = f"{int(now)}.{int(proved)}"
     return f"{claims}.{_signature(key, claims, requester, digest)}"
 

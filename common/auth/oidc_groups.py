@@ -24,8 +24,7 @@ def parse_group_mapping(text: str) -> GroupMapping:
     role, *stacks = permissions.split(":")
     if not group or role not in ROLES or (role == DEPLOY) != bool(stacks):
         raise InvalidArgument(
-            f"invalid oidc-groups {text!r}: it looks like admins=admin or team=deploy:shop:blog, with the role admin, deploy and "
-            "its stacks, view or metrics"
+            f"invalid oidc-groups {text!r}: expected GROUP=admin, GROUP=view, GROUP=metrics or GROUP=deploy:STACK[:STACK...]"
         )
     return GroupMapping(group, role, tuple(sorted({check_stack_name(name) for name in stacks})))
 

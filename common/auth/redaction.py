@@ -40,7 +40,6 @@ _decode, _encode = msgspec.json.decode, msgspec.json.encode
 
 
 async def redact_response(response: web.StreamResponse, caller: Caller) -> web.StreamResponse:
-    """Return the response, redacted if the caller has the view role."""
     if caller.role != VIEW or not isinstance(response, web.Response) or response.content_type != "application/json":
         return response
     if body := response.body:

@@ -25,26 +25,26 @@ secrets                       change  shared  see  -    /secrets
 configs                       change  shared  see  -    /configs
 volumes                       use     -       see  -    /volumes
 backups of volumes            -       -       -    -    /shoal/v1/volumes
-where volumes are             see     -       see  -    /shoal/v1/cluster/volumes
+placement of volumes          see     -       see  -    /shoal/v1/cluster/volumes
 stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /dashboard/project
-changes of the cluster        see     -       see  -    /shoal/v1/cluster/watch
-repositories of the registry  change  -       see  -    /v2 /distribution /shoal/v1/registry
-web addresses, certificates   see     -       see  -    /shoal/v1/cluster/web /shoal/v1/web
+cluster changes               see     -       see  -    /shoal/v1/cluster/watch
+registry repositories         change  -       see  -    /v2 /distribution /shoal/v1/registry
+web routes, certificates      see     -       see  -    /shoal/v1/cluster/web /shoal/v1/web
 nodes                         see     see     see  -    /nodes /info
-who asks, and versions        see     see     see  see  /_ping /version /auth /dashboard/session
+session and versions          see     see     see  see  /_ping /version /auth /dashboard/session
 metrics                       -       -       see  see  /metrics
 events and state of a node    -       -       see  -    /events /system /shoal/v1/checkup /shoal/v1/cluster/nodes
 images on nodes, and builds   -       -       see  -    /images /commit /build /grpc /session /shoal/v1/build /shoal/v1/repository
 plugins                       -       -       see  -    /plugins
 the swarm                     -       -       -    -    /swarm
-its audit and its backup      -       -       -    -    /shoal/v1/cluster/audit /shoal/v1/cluster/backup
-its state                     -       -       -    -    /shoal/v1/cluster/migrate /shoal/v1/cluster/restore /shoal/v1/cluster/store
-its way to older versions     -       -       -    -    /shoal/v1/cluster/forget
-a node's own affairs          -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/usage
+audit log and cluster backup  -       -       -    -    /shoal/v1/cluster/audit /shoal/v1/cluster/backup
+cluster state                 -       -       -    -    /shoal/v1/cluster/migrate /shoal/v1/cluster/restore /shoal/v1/cluster/store
+downgrade preparation         -       -       -    -    /shoal/v1/cluster/forget
+node administration           -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/usage
 users                         -       -       -    -    /shoal/v1/cluster/users
-balance of nodes              -       -       -    -    /shoal/v1/cluster/balance
-accounts for registries       -       -       -    -    /shoal/v1/cluster/accounts
-receivers of messages         -       -       -    -    /shoal/v1/cluster/receivers
+task rebalancing              -       -       -    -    /shoal/v1/cluster/balance
+registry credentials          -       -       -    -    /shoal/v1/cluster/accounts
+notification receivers        -       -       -    -    /shoal/v1/cluster/receivers
 """
 
 

@@ -3,54 +3,54 @@
 from __future__ import annotations
 
 _PREFIXES = ("/shoal/v1/cluster", "/shoal/v1", "/dashboard")
-_VERBS_BY_METHOD = {"GET": "see", "HEAD": "see", "DELETE": "remove", "POST": "change", "PUT": "change"}
+_VERBS_BY_METHOD = {"GET": "view", "HEAD": "view", "DELETE": "remove", "POST": "change", "PUT": "change"}
 _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/{cluster_path}": "use the cluster",
-    "/address": "see the address",
-    "/audit": "see who did what",
+    "/address": "view the node address",
+    "/audit": "view the audit log",
     "/auth": "log in to registries",
     "/backup": "back up the cluster",
     "/build": "build images",
     "/checkup": "check the nodes",
-    "/commit": "make images of containers",
-    "/distribution": "look images up in registries",
+    "/commit": "commit containers",
+    "/distribution": "inspect images in registries",
     "/doctor": "repair the nodes",
-    "/forget": "prepare the cluster for an older version",
+    "/forget": "prepare the cluster for a downgrade",
     "/grpc": "build images",
     "/images/create": "pull and import images",
-    "/metrics": "see metrics",
-    "/migrate": "move the cluster's state",
+    "/metrics": "view metrics",
+    "/migrate": "migrate the cluster state",
     "/project": "plan stacks",
     "/repository": "deploy from repositories",
     "/restore": "restore the cluster",
     "/session": "build images",
-    "/store": "see where the cluster's state is",
-    "/swarm/unlockkey": "see the unlock key",
-    "/system/df": "see the disk's usage",
+    "/store": "inspect the cluster store",
+    "/swarm/unlockkey": "view the unlock key",
+    "/system/df": "view disk usage",
     "/volumes/backup": "back up volumes",
-    "/volumes/check": "check backups of volumes",
+    "/volumes/check": "check volume backups",
     "/volumes/restore": "restore volumes",
-    "/volumes/snapshots": "see backups of volumes",
-    "/volumes/targets": "see and change places for backups",
-    "/watch": "follow the cluster",
+    "/volumes/snapshots": "list volume backups",
+    "/volumes/targets": "manage backup targets",
+    "/watch": "watch cluster changes",
 }
 _LABELS_BY_SEGMENT = {  # for final segments that are not a suitable verb
-    "absence": "see whether nodes may stop",
-    "archive": "copy files of containers",
+    "absence": "check whether nodes can be stopped",
+    "archive": "copy files to or from containers",
     "attach": "attach to containers",
-    "attestations": "see attestations of images",
-    "checkpoints": "use checkpoints of containers",
+    "attestations": "view image attestations",
+    "checkpoints": "manage container checkpoints",
     "collect": "clean up the registry",
     "connect": "connect containers to networks",
     "disconnect": "disconnect containers from networks",
     "exec": "run commands in containers",
     "export": "export containers",
-    "follow": "let stacks follow repositories",
+    "follow": "configure stacks to follow repositories",
     "get": "export images",
     "manifests": "remove images from the registry",
     "rollback": "roll back stacks",
     "search": "search for images",
-    "top": "see processes of containers",
+    "top": "list container processes",
     "wait": "wait for containers",
     "ws": "attach to containers",
 }
@@ -69,7 +69,7 @@ def describe_endpoint(method: str, path: str) -> str:
         return label
     if last in ("", "json"):
         return f"{_VERBS_BY_METHOD.get(method, 'use')} {_with_article(kind)}"
-    return f"see {last} of {_with_article(kind)}" if method == "GET" else f"{last} {_with_article(kind)}"
+    return f"view {last} of {_with_article(kind)}" if method == "GET" else f"{last} {_with_article(kind)}"
 
 
 def _with_article(kind: str) -> str:

@@ -257,6 +257,6 @@ def check_route_access(caller: Caller, method: str, path: str) -> None:
     if caller.role not in policy:
         roles = [role for role in RESTRICTED_ROLES if role in policy]
         raise Forbidden(
-            f"user {caller.name} has the role {caller.role}, which may not {describe_endpoint(method, path)}: "
-            f"{' and '.join([*roles, ADMIN])} may"
+            f"user {caller.name} (role {caller.role}) is not allowed to {describe_endpoint(method, path)}: requires "
+            f"the {' or '.join([*roles, ADMIN])} role"
         )

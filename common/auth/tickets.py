@@ -38,13 +38,11 @@ def new_ticket(url: str) -> tuple[str, str]:
 
 
 def request_ticket_key(request: web.Request) -> str:
-    """Return the key of the request's ticket, or an empty string."""
     url, separator, ticket = request.raw_path.rpartition("ticket=")
     return _key(ticket, url[:-1]) if separator and request.method == "GET" else ""
 
 
 def bearer_token(request: web.Request) -> str:
-    """Return the request's bearer token, or an empty string."""
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")
     return token.strip() if scheme.lower() == "bearer" and token.isascii() else ""
 

@@ -37,12 +37,10 @@ def translate_attachments(name: str, service: Spec, names: StackContext, where: 
     mac = _mac(service.get("mac_address"), f"{where}.mac_address")
     if mode := local_network_mode(service):
         if mac:
-            raise ComposeError(
-                f"{where}.mac_address", f"with network_mode {mode} containers have no interface of their own"
-            )
+            raise ComposeError(f"{where}.mac_address", f"cannot be used with network_mode {mode}")
         return [{"Target": mode, "Aliases": []}]
     if mode := as_str(service.get("network_mode"), f"{where}.network_mode"):
-        names.notes.append(f"Ignoring {where}.network_mode: {mode}: containers of a stack are on its own networks")
+        names.notes.append(f"Ignoring {where}.network_mode: {mode}: containers use the stack's networks")
     value = service.get("networks")
     where = f"{where}.networks"
     networks = value if isinstance(value, dict) else dict.fromkeys(as_str_list(value, where))
@@ -87,7 +85,9 @@ def _attachment(name: str, network: str, value: Any, names: StackContext, where:
             if _is_address_usable(names.compose["networks"].get(network, {}), address, network):
                 attachment[field] = address
             else:
-                names.notes.append(f"Ignoring {path}.{key}: no subnet of network {network} in the file has {address}")
+                names.notes.append(
+                    f"Ignoring {path}.{key}: {address} is not in any subnet declared for network {network}"
+                )
     return attachment
 
 

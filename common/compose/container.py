@@ -124,7 +124,6 @@ def _capabilities(service: Spec, where: str) -> Spec:
 
 
 def _file_references(service: Spec, kind: str, names: StackContext, where: str) -> list[Spec]:
-    """Return the service's secret or config references with their target files, sorted by name."""
     section = f"{kind.lower()}s"
     path = f"{where}.{section}"
     references = parse_each(service.get(section), path, lambda value, at: _file_reference(value, kind, names, at))
@@ -148,7 +147,7 @@ def _file_reference(value: Any, kind: str, names: StackContext, where: str) -> S
 
 def _ulimits(value: Any, where: str) -> list[Spec]:
     if not isinstance(value or {}, dict):
-        raise ComposeError(where, "a map is needed, as nofile: 1024")
+        raise ComposeError(where, "must be a mapping, such as nofile: 1024")
     return [_ulimit(name, limit, f"{where}.{name}") for name, limit in sorted((value or {}).items())]
 
 

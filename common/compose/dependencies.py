@@ -29,10 +29,10 @@ def translate_dependencies(name: str, value: Any, names: StackContext, where: st
     for other, options in parse_depends_on(value, where).items():
         dependency = _dependency(other, options, f"{where}.{other}")
         if other not in names.compose["services"] and dependency.get("Required", True):
-            names.notes.append(f"Ignoring {where}.{other}: there is no such service in the file")
+            names.notes.append(f"Ignoring {where}.{other}: the service is not defined in the file")
         elif (cycle := names.dependency_graph.find_cycle(name, other)) is not None:
             detail = f": {' → '.join(cycle)}" if cycle else ""
-            names.notes.append(f"Ignoring {where}.{other}: {name} would wait for itself{detail}")
+            names.notes.append(f"Ignoring {where}.{other}: service {name} has a dependency cycle{detail}")
         else:
             dependencies.append(dependency)
     return sorted(dependencies, key=lambda dependency: str(dependency["Service"]))

@@ -32,7 +32,6 @@ class WatchRule(NamedTuple):
 
 
 def parse_watch_rules(value: Any, where: str) -> list[WatchRule]:
-    """Parse the `develop` key. Raises ComposeError."""
     return parse_each(check_keys(value, ("watch",), where).get("watch"), f"{where}.watch", _parse_watch_rule)
 
 

@@ -45,7 +45,7 @@ def _namespace_mode(value: Any, where: str) -> str:
     mode = as_str(value, where)
     if mode.startswith(("service:", "container:")):
         raise ComposeError(
-            where, f"{mode} cannot be kept: other containers may be on other nodes. Use host, or leave it out"
+            where, f"{mode} is not supported because containers may run on different nodes: use host, or remove the key"
         )
     return mode
 
@@ -72,11 +72,10 @@ def _hooks(value: Any, where: str) -> list[Spec]:
 
 
 def parse_hook(value: Any, where: str) -> Spec:
-    """Parse a command that runs in a container."""
     entry = check_keys(value, ("command", *_HOOK_FIELDS, "environment"), where)
     command = as_command(entry.get("command"), f"{where}.command")
     if not command:
-        raise ComposeError(where, "a command is needed", at=f"{where}.command")
+        raise ComposeError(where, "command is required", at=f"{where}.command")
     hook: Spec = {"Command": command, **map_fields(entry, _HOOK_FIELDS, where)}
     env = [
         f"{name}={value or ''}" for name, value in as_pairs(entry.get("environment"), f"{where}.environment").items()
@@ -93,7 +92,7 @@ _HOOK_FIELDS: dict[str, tuple[str, ValueParser]] = {
 
 def _unhealthy_action(value: Any, where: str) -> str:
     if (action := as_str(value, where)) not in ("", REPLACE, CONTINUE):
-        raise ComposeError(where, f"{action!r} is not known: use {REPLACE} or {CONTINUE}")
+        raise ComposeError(where, f"unknown action {action!r}: use {REPLACE} or {CONTINUE}")
     return action
 
 
@@ -194,7 +193,7 @@ def _device_request(value: Any, capabilities: list[str], where: str) -> Spec:
     required = [*dict.fromkeys((*as_str_list(entry.get("capabilities"), f"{where}.capabilities"), *capabilities))]
     count = as_str(entry.get("count"), f"{where}.count")
     if count and entry.get("device_ids"):
-        raise ComposeError(where, "count and device_ids exclude each other", at=f"{where}.count")
+        raise ComposeError(where, "count and device_ids are mutually exclusive", at=f"{where}.count")
     number = 0 if entry.get("device_ids") else -1 if count in ("", "all") else as_int(count, f"{where}.count")
     return {"Count": number, "Capabilities": [required], **map_fields(entry, _REQUEST_FIELDS, where)}
 

@@ -30,13 +30,12 @@ def check_map(value: Any, where: str) -> dict[str, Any]:
 
 
 def not_a_map_error(value: Any, where: str) -> ComposeError:
-    """Build the error for a value that should have been a map."""
     if isinstance(value, list):
-        return ComposeError(where, "a map is needed, not a list: leave out the dashes")
+        return ComposeError(where, "must be a mapping, not a list: remove the dashes")
     key, colon, rest = format_scalar(value).partition(":")
     if colon and rest and " " not in key and not rest.startswith("//"):
-        return ComposeError(where, f"a space is missing behind the colon: write '{key}: {rest}'")
-    return ComposeError(where, f"a map is needed ('key: value' in lines below it), not {format_scalar(value)!r}")
+        return ComposeError(where, f"missing space after the colon: use '{key}: {rest}'")
+    return ComposeError(where, f"must be a mapping (indented 'key: value' lines), not {format_scalar(value)!r}")
 
 
 def check_keys(value: Any, allowed: Collection[str], where: str) -> dict[str, Any]:
@@ -57,11 +56,13 @@ def _unknown_key_error(key: str, allowed: Collection[str], where: str) -> Compos
     closest = _COMMON_ABBREVIATIONS.get(key, "")
     closest = closest if closest in allowed else closest_match(key, allowed)
     if parent := _correct_parent(key, allowed):
-        hint = f": put it under {parent}"
+        hint = f": move it under {parent}"
     elif closest:
         hint = f": did you mean {closest!r}?"
     else:
-        hint = f". Known are {', '.join(sorted(allowed))}" if len(allowed) <= _MAX_LISTED_KEYS else ": leave it out"
+        hint = (
+            f": supported keys are {', '.join(sorted(allowed))}" if len(allowed) <= _MAX_LISTED_KEYS else ": remove it"
+        )
     return ComposeError(
         where,
         f"unsupported key {key!r}{hint}",

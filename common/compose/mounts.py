@@ -66,7 +66,7 @@ def _mount(value: Any, names: StackContext, where: str, must_exist: bool) -> Mou
     """Translate one mount. With `must_exist`, an external volume must already exist."""
     mount = _parse_long_syntax(expand_mount(value, where), where)
     if mount["Type"] == "bind" and not mount.get("Source"):
-        raise ComposeError(where, "a bind mount needs a source")
+        raise ComposeError(where, "a bind mount requires a source")
     if mount["Type"] == "volume" and mount.get("Source"):
         _resolve_named_volume(mount, names, where, must_exist)
     return mount
@@ -79,7 +79,7 @@ def expand_mount(value: Any, where: str) -> dict[str, Any]:
     text = as_str(value, where)
     parts = text.split(":")
     if len(parts) > 3 or not all(parts):
-        raise ComposeError(where, f"invalid volume {text!r}: write SOURCE:TARGET[:MODES]")
+        raise ComposeError(where, f"invalid volume {text!r}: expected SOURCE:TARGET[:MODES]")
     if len(parts) == 1:
         return {"type": "volume", "target": text}
     is_path = parts[0].startswith(("/", ".", "~"))

@@ -23,9 +23,10 @@ _STACK_NAME = re.compile(r"[a-z0-9][a-z0-9_-]*", re.IGNORECASE)
 
 
 def check_stack_name(name: str) -> str:
-    """Return `name` if it is a valid stack name. Raises InvalidArgument."""
     if not _STACK_NAME.fullmatch(name):
-        raise InvalidArgument(f"invalid stack name {name!r}: letters, digits, - and _ after a letter or digit")
+        raise InvalidArgument(
+            f"invalid stack name {name!r}: must start with a letter or digit and contain only letters, digits, - and _"
+        )
     return name
 
 
@@ -47,7 +48,7 @@ class StackContext:
             if section == "networks" and name == "default":
                 return self.scoped_name(name)
             is_path = "/" in name and section == "volumes"
-            hint = f": write ./{name} for a folder" if is_path else did_you_mean(name, self.compose[section])
+            hint = f": use ./{name} to mount a directory" if is_path else did_you_mean(name, self.compose[section])
             raise ComposeError(where, f"{section[:-1]} {name!r} is not defined under {section}{hint}")
         explicit = external_name(entry, name) if is_external(entry, f"{section}.{name}") else entry.get("name")
         return str(explicit) if explicit else self.scoped_name(name)

@@ -48,12 +48,11 @@ def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> 
     config = check_keys(entry, _NETWORK_KEYS, where)
     driver = as_str(config.get("driver"), f"{where}.driver") or "overlay"
     if driver == "bridge":
-        names.notes.append(f"Ignoring {where}.driver: an overlay does the same for containers on one node and on many")
+        names.notes.append(f"Ignoring {where}.driver: using overlay, which works on a single node and across nodes")
     elif driver != "overlay":
         raise ComposeError(
             where,
-            f"services need a network of the whole swarm, and the driver {driver!r} makes none: use overlay, "
-            "or leave the driver out",
+            f"driver {driver!r} is not supported because services require a swarm-scoped network: use overlay, or remove the key",
             at=f"{where}.driver",
         )
     request: Request = {

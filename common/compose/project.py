@@ -16,7 +16,7 @@ Specs = dict[str, Spec]  # keyed by the name in the file
 
 
 class TranslatedProject(NamedTuple):
-    """Holds the specs of a project. `notes` describes ignored settings. Objects with errors (`faults`) have no spec."""
+    """Holds the specs of a project. `notes` describes ignored settings. Objects with errors have no spec."""
 
     services: Specs
     networks: Specs
@@ -54,7 +54,6 @@ class _Translator:
         list_names: Callable[[], Iterable[str]],
         translate: Callable[[str, Spec, StackContext], Spec],
     ) -> Specs:
-        """Translate the entries of a section that `list_names` names."""
         try:
             specs = {name: self._translate_entry(section, name, translate) for name in list_names()}
         except ComposeError as error:

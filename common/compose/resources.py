@@ -53,7 +53,7 @@ def _swap(service: Spec, limits: Spec, where: str) -> Spec:
     memory = limits.get("MemoryBytes", 0)
     if not 0 < memory <= (total := as_size(text, f"{where}.memswap_limit")):
         raise ComposeError(
-            f"{where}.memswap_limit", "it counts memory and swap together: set mem_limit too, to no more than that"
+            f"{where}.memswap_limit", "requires a mem_limit that is no greater, because it limits memory plus swap"
         )
     return {**fields, "SwapBytes": total - memory}
 

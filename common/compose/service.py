@@ -142,7 +142,7 @@ def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
             if canary := map_fields(entry, _CANARY_FIELDS, f"{where}.deploy.{key}"):
                 if "Tasks" not in canary:
                     raise ComposeError(
-                        f"{where}.deploy.{key}.then", "canary is needed, too: how many tasks are updated first"
+                        f"{where}.deploy.{key}.then", "requires canary, the number of tasks to update first"
                     )
                 spec["Canary"] = canary
     apply_rollout_defaults(spec)
@@ -166,12 +166,12 @@ def _enforce_single_writer(spec: Spec, service: Spec, names: StackContext, where
         if named := _conflicting_volume(spec, mounts):
             raise ComposeError(
                 f"{where}.deploy.{key}.order",
-                f"with start-first, two tasks would write to volume {named} at once: write stop-first, mount it read-only, "
-                "or give it `x-shoal: {empty: allowed}` if it is a cache",
+                f"start-first would let two tasks write to volume {named} concurrently: use stop-first, mount it "
+                f"read-only, or set `x-shoal: {{empty: allowed}}` on the volume if it is a cache",
             )
         if anonymous:
             spec[field]["Order"] = "stop-first"
-            note = f"{where}: updated stop-first, because two tasks cannot share the anonymous volume at {anonymous}"
+            note = f"{where}: using stop-first because two tasks cannot share the anonymous volume at {anonymous}"
             names.notes += [] if note in names.notes else [note]
 
 
@@ -256,7 +256,7 @@ def _endpoint(deploy: Spec, service: Spec, names: StackContext, where: str) -> S
     path = f"{where}.ports"
     entries = parse_each(service.get("ports"), path, translate_ports)
     if entries and local_network_mode(service):
-        names.notes.append(f"Ignoring {path}: with network_mode {service['network_mode']} there is nothing to publish")
+        names.notes.append(f"Ignoring {path}: ports cannot be published with network_mode {service['network_mode']}")
         entries = []
     ports = sorted(chain.from_iterable(entries), key=lambda port: int(port.get("PublishedPort", 0)))
     mode = as_str(deploy.get("endpoint_mode"), f"{where}.deploy.endpoint_mode").lower()

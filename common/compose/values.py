@@ -35,9 +35,7 @@ def as_pairs(value: Any, where: str) -> dict[str, str | None]:
     items = as_list(value, where)
     for index, item in enumerate(items):
         if isinstance(item, dict):
-            raise ComposeError(
-                where, "write NAME=VALUE behind a dash, or NAME: VALUE without one", at=f"{where}[{index}]"
-            )
+            raise ComposeError(where, "use either '- NAME=VALUE' or 'NAME: VALUE'", at=f"{where}[{index}]")
     split = (as_str(item, where).partition("=") for item in items)
     return {key: text if equals else None for key, equals, text in split}
 
@@ -48,14 +46,14 @@ def as_labels(value: Any, where: str) -> dict[str, str]:
 
 def as_str(value: Any, where: str) -> str:
     if isinstance(value, dict | list):
-        raise ComposeError(where, f"a text is needed, not a {'map' if isinstance(value, dict) else 'list'}")
+        raise ComposeError(where, f"must be a string, not a {'mapping' if isinstance(value, dict) else 'list'}")
     return format_scalar(value)
 
 
 def as_bool(value: Any, where: str) -> bool:
     flag = _BOOLEANS.get(as_str(value, where).lower())
     if flag is None:
-        raise ComposeError(where, f"true or false is needed, not {value!r}")
+        raise ComposeError(where, f"must be true or false, not {value!r}")
     return flag
 
 
@@ -85,7 +83,7 @@ def as_float(value: Any, where: str) -> float:
     with suppress(ValueError):
         if isfinite(number := float(as_str(value, where))):
             return number
-    raise ComposeError(where, f"a number is needed, not {value!r}")
+    raise ComposeError(where, f"must be a number, not {value!r}")
 
 
 def as_hosts(value: Any, where: str) -> list[str]:
@@ -107,7 +105,6 @@ def as_command(value: Any, where: str) -> list[str]:
 
 
 def as_str_list(value: Any, where: str) -> list[str]:
-    """Return a list of strings, given one string or a list."""
     if value is None:
         return []
     if not isinstance(value, list):
@@ -115,17 +112,16 @@ def as_str_list(value: Any, where: str) -> list[str]:
     for index, item in enumerate(value):
         if isinstance(item, dict):
             raise ComposeError(
-                where, "a text is needed, not a map: leave out the dash, or the colon", at=f"{where}[{index}]"
+                where, "must be a string, not a mapping: remove the dash or the colon", at=f"{where}[{index}]"
             )
     return [as_str(item, where) for item in value]
 
 
 def as_list(value: Any, where: str) -> list[Any]:
-    """Return a list, treating null as empty."""
     if value is None:
         return []
     if not isinstance(value, list):
-        raise ComposeError(where, "a list is needed: begin each entry with a dash and a space")
+        raise ComposeError(where, "must be a list: start each entry with a dash and a space")
     return value
 
 

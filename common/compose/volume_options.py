@@ -49,20 +49,21 @@ def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str
         except ValueError as error:
             key = label.removeprefix(LABEL_PREFIX)
             raise ComposeError(f"{path}.{key}", str(error).removeprefix(f"{label}: ")) from None
-    for other, reason in (("driver_opts", "what they lead to is on no node"), ("external", "write its `name` instead")):
+    for other, reason in (("driver_opts", "the data is not stored on a node"), ("external", "set `name` instead")):
         if labels and entry.get(other):
-            raise ComposeError(path, f"{', '.join(options)} cannot stand beside {other}: {reason}")
+            raise ComposeError(path, f"{', '.join(options)} cannot be combined with {other}: {reason}")
     return {**labels, **_empty_policy_labels(options, labels, path)}
 
 
 def _empty_policy_labels(options: dict[str, Any], labels: dict[str, str], where: str) -> dict[str, str]:
     policy = as_str(options.get("empty"), f"{where}.empty")
     if policy not in ("", EMPTY_ALLOWED):
-        raise ComposeError(f"{where}.empty", f"{policy!r} is not known: write {EMPTY_ALLOWED}, or leave it out")
+        raise ComposeError(f"{where}.empty", f"invalid value {policy!r}: use {EMPTY_ALLOWED}, or remove the key")
     if policy and labels.keys() == {f"{LABEL_PREFIX}after"}:
         return {f"{LABEL_PREFIX}anew": "on"}
     if policy and labels:
         raise ComposeError(
-            f"{where}.empty", "a volume with which tasks may begin empty has no data to keep: leave one out"
+            f"{where}.empty",
+            "cannot be combined with replication or backup options: a volume that may start empty has no data to protect",
         )
     return {EMPTY_LABEL: EMPTY_ALLOWED} if policy else {}

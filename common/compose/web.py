@@ -57,7 +57,7 @@ def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, A
         return parse_with(parse_route, value, where)
     entry = check_keys(value, ("address", *ROUTE_SETTINGS), where)
     if not entry.get("address"):
-        raise ComposeError(where, "an address is needed, as {address: shop.example.com}")
+        raise ComposeError(where, "address is required, such as {address: shop.example.com}")
     route = parse_with(parse_route, entry["address"], f"{where}.address")
     for key, (field, kind) in ROUTE_SETTINGS.items():
         if entry.get(key) is not None:
@@ -68,7 +68,6 @@ def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, A
 
 
 def _resolve_references(value: Any, section: str, names: StackContext, where: str) -> Any:
-    """Resolve references to secrets or configs to their names in the cluster."""
     if isinstance(value, dict):
         return {str(status): names.resolve_name(section, name, f"{where}.{status}") for status, name in value.items()}
     return names.resolve_name(section, value, where)

@@ -21,7 +21,7 @@ class ExpansionBudget:
         """Count a variable's value toward the current string, and return it."""
         self._string_length += len(value)
         if self._string_length > MAX_EXPANSION:
-            raise ComposeError(where, f"variables make more than {MAX_EXPANSION >> 20} MiB of this text")
+            raise ComposeError(where, f"interpolated value exceeds {MAX_EXPANSION >> 20} MiB")
         self.add_characters(len(value), where)
         return value
 
@@ -29,15 +29,13 @@ class ExpansionBudget:
         self._total_length += characters
         if self._total_length > MAX_TOTAL_EXPANSION:
             raise ComposeError(
-                where, f"variables and their files make more than {MAX_TOTAL_EXPANSION >> 20} MiB of the project"
+                where, f"interpolated variables and env files exceed {MAX_TOTAL_EXPANSION >> 20} MiB in total"
             )
 
     def add_include(self, where: str) -> None:
         self._includes += 1
         if self._includes > MAX_COMPOSE_INCLUDES:
-            raise ComposeError(
-                where, f"more than {MAX_COMPOSE_INCLUDES} files are included, each counted as often as it is"
-            )
+            raise ComposeError(where, f"too many includes: the limit is {MAX_COMPOSE_INCLUDES}, counting repeats")
 
     def add_values(self, value: Any, where: str) -> None:
         """Count a value and everything nested in it."""
@@ -45,7 +43,7 @@ class ExpansionBudget:
         if self._values > MAX_PROJECT_VALUES:
             raise ComposeError(
                 where,
-                f"the project has more than {MAX_PROJECT_VALUES} values, with all that it includes and extends",
+                f"the project has more than {MAX_PROJECT_VALUES} values after resolving include and extends",
             )
 
 

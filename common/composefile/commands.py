@@ -28,7 +28,8 @@ def split_command(command: str, where: str, *, as_project: bool) -> list[str]:
         token = _TOKENS[as_project].match(command, position)
         if token is None:
             raise ComposeError(
-                where, f"{command[position:]!r} has no end, or stands outside of quotes: write the command as a list"
+                where,
+                f"unterminated quote or unquoted special character at {command[position:]!r}: write the command as a list",
             )
         position = token.end()
         if token.lastgroup in ("space", "end", None):

@@ -32,14 +32,14 @@ def apply_compose_mode(service: Entry, compose: Compose, where: str) -> Entry:
     if "." in (name := where.partition(".")[2]):
         raise ComposeError(
             where,
-            f"a service of a cluster has no dot in its name: call it {name.replace('.', '-')}, and give it the alias {name} in networks",
+            f"service names cannot contain dots: rename it to {name.replace('.', '-')} and add the alias {name} under networks",
         )
     mode = as_str(service.get("network_mode"), f"{where}.network_mode")
     if mode.startswith(("service:", "container:")):
         raise ComposeError(
             f"{where}.network_mode",
-            f"{mode} cannot be kept: the other container may be on another node. Leave it out, and the service reaches others by itself, "
-            "not through that container",
+            f"{mode} is not supported because containers may run on different nodes. If you remove the key, the "
+            "service's traffic no longer goes through that container",
         )
     result = {**deduplicate_entries(service, where), "deploy": _deploy_with_restart_policy(service, f"{where}.deploy")}
     for section in ("secrets", "configs"):
@@ -79,7 +79,7 @@ def check_dependencies(service: Entry, services: Mapping[str, Entry], where: str
     for key, names in (("depends_on", required), ("links", links)):
         for name in names:
             if name not in services:
-                message = f"service {name!r} is not in this file{did_you_mean(name, services)}"
+                message = f"service {name!r} is not defined{did_you_mean(name, services)}"
                 raise ComposeError(f"{where}.{key}", message, at=f"{where}.{key}.{name}")
 
 
@@ -88,7 +88,6 @@ def _is_required(options: Any, where: str) -> bool:
 
 
 def _dependencies_with_links(service: Entry, compose: Compose, where: str) -> Entry:
-    """Return `depends_on` plus the dependencies that `links` implies."""
     links = (link.partition(":")[0] for link in as_str_list(service["links"], f"{where}.links"))
     declared = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
     return {**{name: _LINK_DEPENDENCY for name in links if name in compose["services"]}, **declared}

@@ -48,7 +48,6 @@ def _is_missing(entry: dict[str, Any], compose: Compose) -> bool:
 
 
 def read_content(compose: Compose, section: str, name: str) -> bytes:
-    """Read the data of one secret or config. Raises ComposeError."""
     entry, where = compose[section][name], f"{section}.{name}"
     if entry.get("content") is not None:
         return as_str(entry["content"], f"{where}.content").encode()

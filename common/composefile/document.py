@@ -77,17 +77,17 @@ def parse_documents(text: str, name: str) -> list[Document]:
     except yaml.MarkedYAMLError as error:
         raise _syntax_error(error, text, name) from None
     except yaml.YAMLError as error:
-        raise InvalidArgument(f"{name} is no valid YAML: {error}") from None
+        raise InvalidArgument(f"{name}: invalid YAML: {error}") from None
     for content in roots:
         if not isinstance(content, dict):
-            raise InvalidArgument(f"{name}: a map with `services` is needed")
+            raise InvalidArgument(f"{name}: the top level must be a mapping with a `services` key")
     return [Document(name, content, builder.lines) for content in roots]
 
 
 def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidArgument:
     hint = explain_yaml_error(text, error)
     if hint is None:
-        return InvalidArgument(f"{name} is no valid YAML: {error}")
+        return InvalidArgument(f"{name}: invalid YAML: {error}")
     return YamlSyntaxError(f"{name}, line {hint.line}: {hint.sentence}", format_excerpt(text, hint.line))
 
 
@@ -146,7 +146,7 @@ class _Builder:
     def _add_key(self, container: _OpenCollection, event: Any) -> None:
         key, line = event.value, event.start_mark.line + 1
         if key in container.lines:
-            raise self._error(event, f"the key {key!r} is there already, in line {container.lines[key]}")
+            raise self._error(event, f"key {key!r} is already defined on line {container.lines[key]}")
         self._record_anchor(event, key, 1, 0)
         container.key, container.lines[key] = key, line
 
@@ -155,19 +155,19 @@ class _Builder:
             inside = any(container.anchor == event.anchor for container in self._stack)
             raise self._error(
                 event,
-                f"the alias *{event.anchor} "
-                + ("stands within itself" if inside else self._missing_anchor_message(event.anchor)),
+                f"alias *{event.anchor} "
+                + ("refers to itself" if inside else self._missing_anchor_message(event.anchor)),
             )
         value, count, depth = self._anchors[event.anchor]
         self._count += count
         container = self._stack[-1] if self._stack else None
         if container is not None and isinstance(container.value, dict) and container.key is None:
-            raise self._error(event, f"the alias *{event.anchor} cannot be a key")
+            raise self._error(event, f"alias *{event.anchor} cannot be used as a key")
         self._add_value(event, value, depth)
 
     def _missing_anchor_message(self, name: str) -> str:
         closest = closest_match(name, self._anchors)
-        return f"has no &{name} above it" + (f": did you mean *{closest}?" if closest else "")
+        return f"has no preceding anchor &{name}" + (f": did you mean *{closest}?" if closest else "")
 
     def _close(self, event: Any) -> None:
         closed = self._stack.pop()
@@ -197,7 +197,7 @@ class _Builder:
             container.lines[len(container.value)] = line or event.start_mark.line + 1
             container.value.append(value)
         elif container.key is None:
-            raise self._error(event, "a map or list cannot be a key: put quotes around a text that begins with { or [")
+            raise self._error(event, "a mapping or list cannot be used as a key: quote strings that start with { or [")
         elif container.key == "<<":
             container.merged += self._merge_sources(event, value)
             container.key = None
@@ -208,16 +208,14 @@ class _Builder:
     def _merge_sources(self, event: Any, value: Any) -> list[dict[str, Any]]:
         sources = value if isinstance(value, list) else [value]
         if not all(isinstance(source, dict) for source in sources):
-            raise self._error(event, "<< takes a map, or a list of maps")
+            raise self._error(event, "<< requires a mapping or a list of mappings")
         return sources
 
     def _check_limits(self, event: Any, depth: int) -> None:
         if depth > MAX_COMPOSE_DEPTH:
-            raise self._error(event, f"maps and lists stand more than {MAX_COMPOSE_DEPTH} deep in one another")
+            raise self._error(event, f"nesting exceeds {MAX_COMPOSE_DEPTH} levels")
         if self._count > MAX_COMPOSE_VALUES:
-            raise self._error(
-                event, f"the file has more than {MAX_COMPOSE_VALUES} values, its aliases (*name) written out"
-            )
+            raise self._error(event, f"the file has more than {MAX_COMPOSE_VALUES} values after expanding aliases")
 
     def _error(self, event: Any, message: str) -> InvalidArgument:
         return InvalidArgument(f"{self._name}, line {event.start_mark.line + 1}: {message}")

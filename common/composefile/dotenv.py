@@ -54,10 +54,10 @@ def _explain_error(line: str) -> str:
     """Explain what is wrong with a line, without showing the value, which may be a password."""
     name, equals, _ = line.partition("=")
     if not equals or not name.strip():
-        return "write NAME=VALUE"
+        return "expected NAME=VALUE"
     if " " in name.strip():
-        return f"the name {name.strip()!r} has a space in it: write NAME=VALUE"
-    return "the value has one quote too many, or is not closed: write both, and \\' or \\\" within them"
+        return f"variable name {name.strip()!r} contains a space: expected NAME=VALUE"
+    return "unbalanced quotes in the value: close the quote, and escape inner quotes as \\' or \\\""
 
 
 def _parse_value(

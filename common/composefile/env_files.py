@@ -45,7 +45,7 @@ def _env_files(value: Any, compose: Compose, where: str) -> Iterator[tuple[str, 
     for item in value if isinstance(value, list) else [value] if value else []:
         entry = check_keys(item if isinstance(item, dict) else {"path": item}, ("path", "required", "format"), where)
         if (form := as_str(entry.get("format"), where)) not in ("", "raw"):
-            raise ComposeError(f"{where}.format", f"unknown format {form!r}: use raw, or leave it out")
+            raise ComposeError(f"{where}.format", f"unknown format {form!r}: use raw, or remove the key")
         path = compose.resolve_path(as_str(entry.get("path"), where))
         if as_bool(entry.get("required", True), f"{where}.required") or os.path.exists(path):
             yield path, bool(form) or not compose.as_project

@@ -54,9 +54,9 @@ class IncludeResolver:
     def _enter_file(self, path: str, where: str) -> tuple[str, tuple[str, ...]]:
         path = os.path.normpath(os.path.join(self._directory, os.path.expanduser(path)))
         if path in self._file_chain:
-            raise ComposeError(where, f"{path} would include itself")
+            raise ComposeError(where, f"circular reference to {path}")
         if len(self._file_chain) >= MAX_COMPOSE_DEPTH:
-            raise ComposeError(where, f"files include and extend one another more than {MAX_COMPOSE_DEPTH} deep")
+            raise ComposeError(where, f"include and extends are nested more than {MAX_COMPOSE_DEPTH} levels deep")
         return path, (*self._file_chain, path)
 
     def _load_include(self, entry: Any, where: str) -> Content:
@@ -85,7 +85,7 @@ class IncludeResolver:
     def _resolve_extends(
         self, name: str, service: Any, services: Content, cache: Content, chain: tuple[str, ...] = ()
     ) -> Any:
-        """Merge a service over the one it extends. `chain` is the chain of services in this document so far, and `cache` caches results."""
+        """Merge a service over the one it extends. `chain` holds the services of this document visited so far."""
         if not isinstance(service, dict) or service.get("extends") is None:
             return service
         if name in cache:
@@ -97,13 +97,15 @@ class IncludeResolver:
         if extends.get("file") is not None:
             base = self._load_base_service(base_name, as_str(extends["file"], f"{where}.file"), where)
         elif base_name in (*chain, name):
-            raise ComposeError(where, f"{name} would extend itself")
+            raise ComposeError(where, f"circular reference: service {name} extends itself")
         elif base_name in services:
             if len(chain) >= _MAX_EXTENDS_CHAIN:
-                raise ComposeError(where, f"more than {_MAX_EXTENDS_CHAIN} services extend one another in a row")
+                raise ComposeError(where, f"the extends chain exceeds {_MAX_EXTENDS_CHAIN} services")
             base = self._resolve_extends(base_name, services[base_name], services, cache, (*chain, name))
         else:
-            raise ComposeError(where, f"service {base_name!r} is not in this file{did_you_mean(base_name, services)}")
+            raise ComposeError(
+                where, f"service {base_name!r} is not defined in this file{did_you_mean(base_name, services)}"
+            )
         overrides = {key: value for key, value in service.items() if key != "extends"}
         cache[name] = merge({"services": {name: base}}, {"services": {name: overrides}})["services"][name]
         self._budget.add_values(cache[name], where)
@@ -118,7 +120,7 @@ class IncludeResolver:
             if isinstance(services, dict) and isinstance(services.get(name), dict):
                 service = resolver._resolve_extends(name, services[name], services, {})
                 return _rebase_service(service, os.path.relpath(directory, self._directory))
-        raise ComposeError(where, f"{file} has no service {name!r}")
+        raise ComposeError(where, f"service {name!r} is not defined in {file}")
 
 
 def _merge_include(content: Content, included: Content, where: str) -> Content:
@@ -127,7 +129,9 @@ def _merge_include(content: Content, included: Content, where: str) -> Content:
     for section in SECTIONS:
         existing, added = content.get(section) or {}, included.get(section) or {}
         if conflicts := [name for name in added if name in existing and added[name] != existing[name]]:
-            raise ComposeError(where, f"{section}.{conflicts[0]} is in this file already, and is another one there")
+            raise ComposeError(
+                where, f"{section}.{conflicts[0]} conflicts with a different definition in the included file"
+            )
         if added:
             merged[section] = {**existing, **added}
     return merged

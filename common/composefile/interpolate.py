@@ -27,7 +27,7 @@ def ignore_unset(name: str, location: str) -> None:
 
 
 def unset_warning(name: str, location: str) -> str:
-    return f"{location}: {name} is not set, so it is empty (a $ itself is $$)"
+    return f"{location}: variable {name} is not set, defaulting to an empty string (use $$ for a literal $)"
 
 
 def interpolate(
@@ -75,9 +75,7 @@ class _Interpolator(NamedTuple):
 
     def _expand(self, text: str, path: str, depth: int) -> str:
         if depth > _MAX_DEPTH:
-            raise ComposeError(
-                path, f"invalid interpolation: variables stand more than {_MAX_DEPTH} deep in one another"
-            )
+            raise ComposeError(path, f"invalid interpolation: variables are nested more than {_MAX_DEPTH} levels deep")
         parts, position = [], 0
         while match := _START.search(text, position):
             parts.append(text[position : match.start()])
@@ -128,4 +126,4 @@ def _find_closing_brace(text: str, position: int) -> int:
 
 
 def _syntax_error(path: str) -> ComposeError:
-    return ComposeError(path, "invalid interpolation: write $NAME, ${NAME} or $$ for a dollar sign")
+    return ComposeError(path, "invalid interpolation: use $NAME, ${NAME}, or $$ for a literal dollar sign")

@@ -30,7 +30,7 @@ _TOP_LEVEL_KEYS = {*SECTIONS, *UNSUPPORTED_TOP_KEYS, "version", "name"}
 
 
 class UnsetVariable(NamedTuple):
-    """Records the use of an unset variable. `path` is the key's path, and `place` is its file and line."""
+    """Records the use of an unset variable. `path` is the key's path, and `location` is its file and line."""
 
     name: str
     path: str
@@ -41,7 +41,7 @@ class Compose:
     """Holds merged compose files before normalization.
 
     `sections` maps each section to its objects by name. `directory` is the base for relative paths, `name` is the project name if
-    there is one, and `env` is the source of variables. See load_compose() for `as_project`.
+    there is one, and `env` is the source of variables. See load_compose() for `compose_mode`.
     """
 
     def __init__(
@@ -66,7 +66,6 @@ class Compose:
         self._files = files
 
     def with_services(self, services: dict[str, dict[str, Any]]) -> Compose:
-        """Return a copy with the services replaced."""
         clone = copy(self)
         clone.sections = {**self.sections, "services": services}
         return clone
@@ -87,7 +86,6 @@ class Compose:
 
     @property
     def warnings(self) -> list[str]:
-        """Return one warning for each unset variable."""
         locations = {var.name: var.place for var in reversed(self.unset)}
         return [unset_warning(name, locations[name]) for name in reversed(locations)]
 
@@ -95,7 +93,6 @@ class Compose:
         return self.sections[section]
 
     def resolve_path(self, path: str) -> str:
-        """Make a path from the file absolute."""
         return os.path.normpath(os.path.join(self.directory, os.path.expanduser(path)))
 
 
@@ -104,8 +101,8 @@ def load_compose(
 ) -> Compose:
     """Read and merge the files; later ones take precedence. Raises InvalidArgument.
 
-    With `as_project` (compose mode), follow `docker compose` where it differs from `docker stack deploy`, and take the project
-    name from COMPOSE_PROJECT_NAME, a file or the directory.
+    With `compose_mode`, follow `docker compose` where it differs from `docker stack deploy`, and take the project name from
+    COMPOSE_PROJECT_NAME, a file or the directory.
     """
     referenced: list[Document] = []  # included and extended files; lower priority for error locations
     unset: list[UnsetVariable] = []
@@ -194,7 +191,6 @@ def _location(files: Sequence[Document], path: str) -> str:
 
 
 def sanitize_project_name(name: str) -> str:
-    """Convert a directory name to a valid project name."""
     return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
 
@@ -225,8 +221,8 @@ def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, An
             and not key.startswith("x-")
             and (key in container.KEYS or (isinstance(value, dict) and {"image", "build"} & {*value}))
         ):
-            parent = "services: and the service's name" if key in container.KEYS else "services:"
-            raise ComposeError("", f"{key!r} is no section of the file: put it under {parent}, indented", at=key)
+            parent = "services: and a service name" if key in container.KEYS else "services:"
+            raise ComposeError("", f"{key!r} is not a top-level key: indent it under {parent}", at=key)
     check_keys(content, _TOP_LEVEL_KEYS, "")
     reject_unsupported(content, UNSUPPORTED_TOP_KEYS, "")
     sections = {name: _parse_section(content.get(name), name) for name in SECTIONS}

@@ -126,7 +126,7 @@ def _target_identity(value: Any) -> set[Hashable]:
 
 
 def _file_identity(value: Any, folder: str) -> set[Hashable]:
-    """Identify a secret or config by its target path, which defaults to a file in `folder`."""
+    """Identify a secret or config by its target path, which defaults to a file in `directory`."""
     entry = value if isinstance(value, dict) else {"source": value}
     return {join(folder, str(entry.get("target") or entry.get("source")))}
 
@@ -161,8 +161,8 @@ _MERGE_IDENTITIES: dict[str, Callable[[Any], set[Hashable]]] = {
     "volumes": _target_identity,
     "devices": _target_identity,
     "tmpfs": _tmpfs_identity,
-    "secrets": partial(_file_identity, folder="/run/secrets"),
-    "configs": partial(_file_identity, folder="/"),
+    "secrets": partial(_file_identity, directory="/run/secrets"),
+    "configs": partial(_file_identity, directory="/"),
     "extra_hosts": _host_identity,
 }
 _DEDUP_IDENTITIES = {

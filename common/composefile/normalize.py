@@ -32,7 +32,7 @@ class LocalNode(NamedTuple):
 
 
 def normalize_project(compose: Compose, node: LocalNode | None = None) -> Sections:
-    """Return the normalized project. Services that mount relative paths are pinned to the node `node`. Raises ComposeError."""
+    """Return the normalized project. Services that mount relative paths are pinned to `node`. Raises ComposeError."""
     services = {name: _normalize_service(name, compose, node) for name in compose["services"]}
     return {**compose.sections, **_needed_files(compose), "volumes": resolve_volumes(compose), "services": services}
 
@@ -71,7 +71,6 @@ def apply_profiles(compose: Compose, profiles: str) -> tuple[Compose, list[str]]
 
 
 def _drop_dependencies(service: Entry, disabled: list[str]) -> Entry:
-    """Return `service` without its dependencies on services that are not deployed."""
     depends_on = service.get("depends_on")
     if isinstance(depends_on, list):
         return {**service, "depends_on": [name for name in depends_on if name not in disabled]}

@@ -45,7 +45,7 @@ def explain_yaml_error(text: str, error: yaml.MarkedYAMLError) -> YamlHint | Non
     ):
         if hint := detect(pos, f"{error.context or ''}: {error.problem or ''}", start_line):
             return hint
-    return YamlHint(pos.number + 1, f"no valid YAML: {error.problem}")
+    return YamlHint(pos.number + 1, f"invalid YAML: {error.problem}")
 
 
 def format_excerpt(text: str, line: int) -> str:
@@ -69,15 +69,16 @@ class _ErrorPosition:
 def _detect_bad_character(pos: _ErrorPosition, problem: str, start_line: int) -> YamlHint | None:
     """Detect tabs, no-break spaces, Markdown fences and unknown escapes."""
     if "\t" in pos.line[: _indentation(pos.line)]:
-        return YamlHint(pos.number + 1, "indent with spaces, not with tabs")
+        return YamlHint(pos.number + 1, "indent with spaces, not tabs")
     for number in (pos.previous_number, pos.number):
         if number >= 0 and "\u00a0" in pos.lines[number]:
-            return YamlHint(number + 1, "there is a no-break space, as text from web pages has: type a plain one")
+            return YamlHint(number + 1, "the line contains a non-breaking space: replace it with a regular space")
     if pos.line.startswith("```"):
-        return YamlHint(pos.number + 1, "leave out the ``` around the text")
+        return YamlHint(pos.number + 1, "remove the Markdown code fence (```)")
     if "unknown escape" in problem:
         return YamlHint(
-            pos.number + 1, "between double quotes \\ begins a special character: use single quotes, or write \\\\"
+            pos.number + 1,
+            "unknown escape sequence in a double-quoted string: use single quotes, or write \\\\ for a backslash",
         )
     return None
 
@@ -85,36 +86,38 @@ def _detect_bad_character(pos: _ErrorPosition, problem: str, start_line: int) ->
 def _detect_merge_conflict(pos: _ErrorPosition, problem: str, start_line: int) -> YamlHint | None:
     markers = (number for number, line in enumerate(pos.lines, 1) if line.startswith("<<<<<<< "))
     return next(
-        (YamlHint(number, "git left a conflict here: keep one side, and remove its marks") for number in markers), None
+        (
+            YamlHint(number, "unresolved git merge conflict: keep one side and remove the conflict markers")
+            for number in markers
+        ),
+        None,
     )
 
 
 def _detect_bad_quote(pos: _ErrorPosition, problem: str, start_line: int) -> YamlHint | None:
     """Detect quoting errors. An unclosed quote swallows the following lines up to the next quote."""
     if "quoted scalar" in problem:
-        return YamlHint(start_line, "the quote is not closed")
+        return YamlHint(start_line, "unterminated quote")
     for number in range(pos.number - 1, -1, -1):
         match = _QUOTED.match(pos.lines[number])
         if match and pos.lines[number].count(match["quote"]) == 1:
-            return YamlHint(number + 1, "the quote is not closed")
+            return YamlHint(number + 1, "unterminated quote")
     if (match := _QUOTED.match(pos.line)) and match.end() <= pos.column:
-        return YamlHint(pos.number + 1, "there is text behind the closing quote: put quotes around all of it, or none")
+        return YamlHint(pos.number + 1, "unexpected text after the closing quote: quote the whole value or none of it")
     return None
 
 
 def _detect_bad_bracket(pos: _ErrorPosition, problem: str, start_line: int) -> YamlHint | None:
     if "expected ',' or" in problem:
-        return YamlHint(start_line, f"a comma is missing, or the closing {problem[-2]}")
+        return YamlHint(start_line, f"missing comma or closing {problem[-2]}")
     if "flow node" in problem:
-        return YamlHint(
-            (pos.number if pos.line else pos.previous_number) + 1, "[ or { is not closed, or has a comma too many"
-        )
+        return YamlHint((pos.number if pos.line else pos.previous_number) + 1, "unclosed [ or {, or an extra comma")
     return None
 
 
 def _detect_reserved_character(pos: _ErrorPosition, problem: str, start_line: int) -> YamlHint | None:
     if (match := _RESERVED.match(pos.line)) and match.end() >= pos.column:
-        return YamlHint(pos.number + 1, f"put quotes around a text that begins with {match[1]}")
+        return YamlHint(pos.number + 1, f"a value that starts with {match[1]} must be quoted")
     return None
 
 
@@ -142,7 +145,7 @@ def _indent_hint(pos: _ErrorPosition, indent: int, other: int) -> YamlHint:
     spaces = "1 space" if indent == 1 else f"{indent} spaces"
     return YamlHint(
         pos.number + 1,
-        f"indented by {spaces}, line {other + 1} by {_indentation(pos.lines[other])}: that must be the same",
+        f"inconsistent indentation: this line has {spaces}, but line {other + 1} has {_indentation(pos.lines[other])}",
     )
 
 
@@ -150,11 +153,11 @@ def _detect_bad_colon(pos: _ErrorPosition, problem: str, start_line: int) -> Yam
     if "mapping values" not in problem and "could not find expected ':'" not in problem:
         return None
     if (key := _KEY.match(pos.line)) and key.end() <= pos.column:
-        return YamlHint(pos.number + 1, "the value has a ': ' in it: put quotes around the value")
+        return YamlHint(pos.number + 1, "a value that contains ': ' must be quoted")
     if match := _NO_SPACE_AFTER_COLON.match(pos.previous_line):
-        return YamlHint(pos.previous_number + 1, f"a space is missing behind the colon: write '{match[1]}: {match[2]}'")
+        return YamlHint(pos.previous_number + 1, f"missing space after the colon: use '{match[1]}: {match[2]}'")
     if pos.previous_line and not _KEY.match(pos.previous_line):
-        return YamlHint(pos.previous_number + 1, f"there is no colon: write '{_with_colon(pos)}'")
+        return YamlHint(pos.previous_number + 1, f"missing colon: use '{_with_colon(pos)}'")
     return None
 
 
@@ -164,10 +167,10 @@ def _with_colon(pos: _ErrorPosition) -> str:
 
 
 def _detect_mixed_list(pos: _ErrorPosition, problem: str, start_line: int) -> YamlHint | None:
-    """Detect list items mixed with map entries."""
     if pos.line.lstrip().startswith("- ") != pos.previous_line.lstrip().startswith("- "):
         return YamlHint(
-            pos.number + 1, f"either all lines begin with a dash, or none: line {pos.previous_number + 1} is different"
+            pos.number + 1,
+            f"list items are mixed with mapping keys: start both this line and line {pos.previous_number + 1} with a dash, or neither",
         )
     return None
 

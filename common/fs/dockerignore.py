@@ -20,7 +20,7 @@ def decode_dockerignore(data: bytes) -> str:
     try:
         return decode_text(data, "surrogateescape")
     except ValueError as error:
-        raise InvalidArgument(f"the .dockerignore cannot be read: {error}") from None
+        raise InvalidArgument(f"cannot read .dockerignore: {error}") from None
 
 
 def parse_dockerignore(text: str) -> tuple[str, ...]:
@@ -29,8 +29,7 @@ def parse_dockerignore(text: str) -> tuple[str, ...]:
     for pattern in patterns:
         if not pattern.isascii() and not _is_valid_utf8(pattern):
             raise InvalidArgument(
-                f"the .dockerignore is not saved as UTF-8 but as another encoding, as Windows-1252 (cp1252): {pattern!a} fits no name. "
-                "Save it as UTF-8, or write ? for the letter"
+                f".dockerignore pattern {pattern!a} is not valid UTF-8: save the file as UTF-8, or replace the character with ?"
             )
     return tuple(pattern for pattern in patterns if pattern)
 
@@ -48,7 +47,7 @@ def _clean(line: str) -> str:
     inverted = pattern.startswith("!")
     pattern = pattern.removeprefix("!").strip()
     if not pattern and inverted:
-        raise InvalidArgument("the .dockerignore has a line with nothing behind its '!'")
+        raise InvalidArgument(".dockerignore has a '!' without a pattern")
     if not pattern:
         return ""
     pattern = posixpath.normpath(pattern)
@@ -106,7 +105,7 @@ def compile_patterns(patterns: Collection[str]) -> Callable[[str], Sequence[int]
     try:
         regex_set.Compile()
     except re2.error:
-        raise InvalidArgument("the patterns for files are too large together: use fewer or shorter ones") from None
+        raise InvalidArgument("the file patterns are too large: use fewer or shorter patterns") from None
     return lambda path: regex_set.Match(path.encode(errors="surrogatepass")) or ()
 
 
@@ -127,7 +126,7 @@ def _glob_to_regex(pattern: str) -> str:
             regex += "[^/]"
         elif char == "[":
             if (end := pattern.find("]", position + 1)) < 0:
-                raise InvalidArgument(f"invalid pattern {pattern!r}: its [ is never closed")
+                raise InvalidArgument(f"invalid pattern {pattern!r}: missing closing ]")
             regex += f"[{_character_class(pattern[position:end])}]"
             position = end + 1
         elif char == "\\" and position < len(pattern):

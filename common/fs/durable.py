@@ -79,4 +79,4 @@ def translate_disk_full(directory: Path) -> Iterator[None]:
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
-        raise NoSpace(f"the disk that holds {directory} is full: free some space; then changes work again") from error
+        raise NoSpace(f"no space left on the disk that holds {directory}: free some space and try again") from error

@@ -26,7 +26,7 @@ _STRING_PARAMS = {  # query parameter → (field, value prefix)
     "ref": ("reference", ""),
     "branch": ("reference", "refs/heads/"),
     "tag": ("reference", "refs/tags/"),
-    "subdir": ("folder", ""),
+    "subdir": ("subdir", ""),
     "checksum": ("checksum", ""),
     "commit": ("checksum", ""),
 }
@@ -40,13 +40,13 @@ _INHERITED_VARIABLES = {
     "SSL_CERT_DIR",
     "GIT_SSL_CAINFO",
 }
-GIT_MISSING = "a git repository is fetched by the command `git`: install git on the machine that fetches it"
+GIT_MISSING = "git is not installed: install it on the machine that fetches the repository"
 
 
 class GitSource(NamedTuple):
     """Identifies a directory in a git repository.
 
-    `reference` is empty for the default branch, and `folder` for the root. `checksum` is a required prefix of the commit hash.
+    `reference` is empty for the default branch, and `subdir` for the root. `checksum` is a required prefix of the commit hash.
     `keep_git` keeps the .git directory.
     """
 
@@ -60,7 +60,7 @@ class GitSource(NamedTuple):
     def with_checksum(self, checksum: str) -> GitSource:
         """Return a copy that requires this commit, and fetches it directly if no reference is set. Raises InvalidArgument."""
         if not _COMMIT.fullmatch(checksum):
-            raise InvalidArgument(f"{checksum!r} is no commit of {self.url}: give its hexadecimal name")
+            raise InvalidArgument(f"invalid commit {checksum!r} for {self.url}: expected a hexadecimal commit hash")
         return self._replace(checksum=checksum, reference=self.reference or checksum)
 
 
@@ -80,7 +80,9 @@ def parse_git(address: str) -> GitSource | None:
     reference, _, subdir = fragment.partition(":")
     source = _with_query(GitSource(url, reference, subdir.strip("/")), query, address)
     if source.reference.startswith("-") or any(c.isspace() for c in source.reference):
-        raise InvalidArgument(f"invalid git reference {source.reference!r} in {address!r}: write URL#REFERENCE:FOLDER")
+        raise InvalidArgument(
+            f"invalid git reference {source.reference!r} in {address!r}: expected URL#REFERENCE:DIRECTORY"
+        )
     return source
 
 
@@ -89,11 +91,13 @@ def normalize_git_url(address: str) -> str:
     url = f"https://{address}" if address.startswith("github.com/") else address
     if not url.startswith((*_PREFIXES, *_HTTP_SCHEMES)) or not url.isprintable() or " " in url:
         raise InvalidArgument(
-            f"{address!r} is no address of a git repository: write https://…, http://…, git://…, ssh://… or git@HOST:PATH"
+            f"invalid git URL {address!r}: use https://…, http://…, git://…, ssh://… or git@HOST:PATH"
         )
     userinfo, at, _ = url.partition("://")[2].partition("/")[0].rpartition("@")
     if at and (url.startswith(_HTTP_SCHEMES) or ":" in userinfo):
-        raise InvalidArgument(f"there is an account in the address {url}: keep its token in a secret, and name that")
+        raise InvalidArgument(
+            f"git URL {url} must not contain credentials: store the token in a secret and reference that instead"
+        )
     return url
 
 
@@ -105,12 +109,12 @@ def _with_query(source: GitSource, query: str, address: str) -> GitSource:
             continue
         field, prefix = _STRING_PARAMS.get(name, ("", ""))
         if not (field and value):
-            raise InvalidArgument(
-                f"{name}={value} in {address!r} means nothing for a repository: write ?ref=…&subdir=…"
-            )
+            raise InvalidArgument(f"invalid query parameter {name}={value} in {address!r}: use ?ref=…&subdir=…")
         value = prefix + value.removeprefix(prefix) if field == "reference" else value.strip("/")
         if getattr(source, field) not in ("", value):
-            raise InvalidArgument(f"{address!r} names two of {name}: {getattr(source, field)!r} and {value!r}")
+            raise InvalidArgument(
+                f"conflicting values for {name} in {address!r}: {getattr(source, field)!r} and {value!r}"
+            )
         change: dict[str, Any] = {field: value}
         source = source._replace(**change)
     return source.with_checksum(source.checksum) if source.checksum else source
@@ -124,8 +128,8 @@ def ls_remote_command(source: GitSource, directory: Path) -> list[str]:
 def fetch_commands(source: GitSource, checkout: Path, remote_refs: str, *, whole: bool) -> list[list[str]]:
     """Build the commands that fetch the source, to be run in order.
 
-    `remote_refs` is the output of ls-remote, whose hash length shows whether the repository uses SHA-1 or SHA-256. `whole` fetches the
-    full history, for servers that do not support shallow fetches.
+    `remote_refs` is the output of ls-remote, whose hash length shows whether the repository uses SHA-1 or SHA-256. `full_history` is
+    for servers that do not support shallow fetches.
     """
     git = ["git", "-C", str(checkout), "-c", "advice.detachedHead=false"]
     reference = source.reference or "HEAD"
@@ -148,7 +152,9 @@ def check_commit(source: GitSource, checkout: Path) -> None:
     """Raise InvalidArgument if the checked-out commit does not match the source's checksum."""
     commit = (checkout / ".git" / "HEAD").read_text().strip()
     if not commit.startswith(source.checksum):
-        raise InvalidArgument(f"{source.url} has the commit {commit} at {source.reference!r}, not {source.checksum}")
+        raise InvalidArgument(
+            f"checksum mismatch for {source.url}: {source.reference!r} is at commit {commit}, expected {source.checksum}"
+        )
 
 
 def user_git_environment(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
@@ -157,16 +163,13 @@ def user_git_environment(environment: Mapping[str, str] = os.environ) -> dict[st
 
 
 def isolated_git_environment(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
-    """Return an environment without the machine's keys, credentials or git config, for a daemon that fetches untrusted URLs and
-    submodules.
-    """
+    """Return an environment without the host's keys, credentials or git config, for fetching untrusted URLs and submodules."""
     inherited = {name: value for name, value in environment.items() if name.upper() in _INHERITED_VARIABLES}
     no_config = {"HOME": "/nonexistent", "GIT_CONFIG_GLOBAL": "/dev/null", "GIT_CONFIG_NOSYSTEM": "1"}
     return {**inherited, **no_config, "GIT_TERMINAL_PROMPT": "0", "GIT_ALLOW_PROTOCOL": "git:http:https"}
 
 
 def uses_ssh(source: GitSource) -> bool:
-    """Return whether the repository is accessed over SSH."""
     return source.url.startswith(("ssh://", "git@"))
 
 
@@ -175,5 +178,5 @@ def context_directory(source: GitSource, checkout: Path) -> Path:
     root = checkout.resolve()
     directory = (root / source.folder).resolve()
     if not (directory.is_dir() and directory.is_relative_to(root)):
-        raise InvalidArgument(f"{source.folder!r} is no folder of {source.url}")
+        raise InvalidArgument(f"{source.folder!r} is not a directory in {source.url}")
     return directory

@@ -18,7 +18,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 def open_instance() -> int:
     """Return a non-blocking inotify file descriptor. Raises OSError."""
     if not hasattr(_libc, "inotify_init1"):
-        raise OSError("this system has no inotify")
+        raise OSError("inotify is not supported on this system")
     return _check_errno(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
 
 

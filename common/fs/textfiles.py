@@ -29,7 +29,7 @@ def read_text(path: str | os.PathLike[str]) -> str:
 def decode_text(data: bytes, errors: str = "strict") -> str:
     """Decode bytes like `read_text`. `errors` is as in bytes.decode, for content such as file names that may be arbitrary bytes."""
     if len(data) > MAX_USER_FILE_SIZE:
-        raise ValueError(f"it is larger than {MAX_USER_FILE_SIZE >> 20} MiB, the most that is read")
+        raise ValueError(f"file exceeds the {MAX_USER_FILE_SIZE >> 20} MiB limit")
     bom, encoding = next(
         ((bom, name) for bom, name in _BYTE_ORDER_MARKS if data.startswith(bom)), (b"", _guess_encoding(data))
     )
@@ -40,7 +40,7 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
         raise ValueError(_decode_error_message(body, encoding, error)) from None
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     if "\0" in text:
-        raise ValueError(f"line {_line_number(text, text.index(chr(0)))} holds a zero byte: this is no text file")
+        raise ValueError(f"not a text file: line {_line_number(text, text.index(chr(0)))} contains a NUL byte")
     return text
 
 
@@ -59,12 +59,9 @@ def _guess_encoding(data: bytes) -> str:
 
 def _decode_error_message(body: bytes, encoding: str, error: UnicodeDecodeError) -> str:
     if encoding != "utf-8":
-        return f"it begins as {encoding[:6].upper()} and breaks off at byte {error.start}: save it as UTF-8"
+        return f"invalid {encoding[:6].upper()} at byte {error.start}: save the file as UTF-8"
     line = _line_number(body[: error.start].decode(errors="replace"), None)
-    return (
-        f"line {line} is not UTF-8 (byte 0x{body[error.start]:02x}): the file was saved in another encoding, as Windows-1252 (cp1252). "
-        "Save it as UTF-8"
-    )
+    return f"line {line} is not valid UTF-8 (byte 0x{body[error.start]:02x}), possibly Windows-1252: save the file as UTF-8"
 
 
 def _line_number(text: str, end: int | None) -> int:

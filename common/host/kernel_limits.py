@@ -13,7 +13,7 @@ SYSCTL_DIR = Path("/proc/sys")
 
 
 class KernelLimit(NamedTuple):
-    """Holds a sysctl name and the minimum value (`least`) that Shoal recommends."""
+    """Holds a sysctl name and the minimum value that Shoal recommends."""
 
     name: str
     least: int
@@ -32,8 +32,11 @@ class KernelLimit(NamedTuple):
 
     def remedy(self) -> str:
         if self.is_low():
-            return f"`shoald setup --yes` raises {self.name}; without systemd `sysctl {self.name}={self.least}` does"
-        return f"`sysctl {self.name}={2 * self.current_value}`; to keep it, {self.name}={2 * self.current_value} in a file in /etc/sysctl.d"
+            return f"run `shoald setup --yes` to raise {self.name}, or `sysctl {self.name}={self.least}` on hosts without systemd"
+        return (
+            f"run `sysctl {self.name}={2 * self.current_value}`; to persist it, add "
+            f"{self.name}={2 * self.current_value} to a file in /etc/sysctl.d"
+        )
 
 
 # Each process that watches files uses an instance. By default, root gets 128 in total, including those in containers.

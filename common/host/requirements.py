@@ -14,7 +14,7 @@ from common.settings import Settings
 class Requirement(NamedTuple):
     """Describes an executable on the PATH or a shared library, with its `apt` and `dnf` packages.
 
-    The daemon cannot start without a `vital` one. Without any other, only the feature in `purpose` is unavailable.
+    The daemon cannot start without an `essential` one. Without any other, only the feature in `purpose` is unavailable.
     """
 
     name: str
@@ -35,18 +35,16 @@ class Requirement(NamedTuple):
 
 
 REQUIREMENTS = (
-    Requirement("conmon", "holds the output and the exit code of each container", "conmon", "conmon", vital=True),
+    Requirement("conmon", "captures container output and exit codes", "conmon", "conmon", vital=True),
     Requirement("crun", "runs containers", "crun", "crun", vital=True),
-    Requirement(
-        "libnftables.so.1", "published ports, and the isolation of networks", "libnftables1", "nftables", vital=True
-    ),
+    Requirement("libnftables.so.1", "published ports and network isolation", "libnftables1", "nftables", vital=True),
     Requirement("mount", "volumes on NFS and other file systems", "mount", "util-linux"),
     Requirement("ps", "shoal top", "procps", "procps-ng"),
     Requirement("catatonit", "shoal run --init", "catatonit", "catatonit"),
-    Requirement("haproxy", "web addresses of services", "haproxy", "haproxy"),
-    Requirement("git", "builds from git repositories, and stacks that follow one", "git", "git-core"),
-    Requirement("restic", "backups of volumes", "restic", "restic"),
-    Requirement("rsync", "backups of volumes", "rsync", "rsync"),
+    Requirement("haproxy", "HTTP and HTTPS routing to services", "haproxy", "haproxy"),
+    Requirement("git", "builds and deployments from git repositories", "git", "git-core"),
+    Requirement("restic", "volume backups", "restic", "restic"),
+    Requirement("rsync", "volume backups", "rsync", "rsync"),
 )
 _PACKAGE_MANAGERS: dict[str, tuple[Sequence[str], Callable[[Requirement], str]]] = {
     "apt-get": (("apt-get", "install", "--yes", "--no-install-recommends"), lambda need: need.apt),
@@ -79,10 +77,12 @@ def check_requirements(settings: Settings) -> None:
         if shutil.which(executable) is None:
             flag = "runtime" if name == "crun" else name
             raise InvalidArgument(
-                f"{flag} {executable!r} is not on this machine: install it or name another by --{flag}"
+                f"{flag} executable {executable!r} not found: install it or choose another with --{flag}"
             )
     missing = [req for req in missing_requirements(settings) if req.vital]
     if missing:
         command = " ".join(install_command(missing))
         names = ", ".join(req.name for req in missing)
-        raise InvalidArgument(f"this machine lacks {names}: " + (f"run `{command}`" if command else "install them"))
+        raise InvalidArgument(
+            f"missing required dependencies {names}: " + (f"run `{command}`" if command else "install them")
+        )

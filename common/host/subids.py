@@ -37,8 +37,8 @@ def resolve_subids(setting: str, files: tuple[Path, Path] = _FILES) -> Subids | 
     for start, file, name in zip(starts, files, (user, group or user), strict=True):
         if start is None:
             raise InvalidArgument(
-                f"userns-remap {setting!r}: {name} has no {SUBID_COUNT} ids in {file}: "
-                f"add a line like {name}:100000:{SUBID_COUNT}, or use default"
+                f"userns-remap {setting!r}: {name} has no range of {SUBID_COUNT} IDs in {file}: add a line such as "
+                f"{name}:100000:{SUBID_COUNT}, or use default"
             )
     return Subids(starts[0] or 0, starts[1] or 0)
 

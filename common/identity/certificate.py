@@ -35,7 +35,6 @@ class Certificate(msgspec.Struct, frozen=True):
 
     @classmethod
     def from_der(cls, der: bytes) -> Certificate:
-        """Parse a DER certificate. Raises InvalidArgument."""
         try:
             _, outer, _ = next(_der_elements(der))
             _, inner, _ = next(_der_elements(outer))
@@ -45,7 +44,7 @@ class Certificate(msgspec.Struct, frozen=True):
             start, end = (_parse_time(tag, value) for tag, value, _ in _der_elements(parts[3][1]))
             return cls(der, parts[2][2], parts[4][2], parts[5][2], start, end)
         except (IndexError, ValueError, StopIteration):
-            raise InvalidArgument("invalid certificate: it is not in X.509's form") from None
+            raise InvalidArgument("invalid certificate: malformed X.509 data") from None
 
     @classmethod
     def from_pem(cls, text: str) -> Certificate:
@@ -74,9 +73,9 @@ def parse_pem_bundle(text: str) -> list[bytes]:
     try:
         certificates = [base64.b64decode("".join(body.split()), validate=True) for body in _PEM.findall(text)]
     except binascii.Error:
-        raise InvalidArgument("invalid certificate: its PEM text is broken") from None
+        raise InvalidArgument("invalid certificate: malformed PEM data") from None
     if not certificates:
-        raise InvalidArgument("invalid certificate: a PEM text with BEGIN CERTIFICATE is needed")
+        raise InvalidArgument("invalid certificate: no BEGIN CERTIFICATE block found")
     return certificates
 
 
@@ -100,7 +99,7 @@ def _der_elements(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
             count = size & 0x7F
             size, start = int.from_bytes(data[start : start + count]), start + count
         if start + size > len(data):
-            raise ValueError("cut off")
+            raise ValueError("truncated DER element")
         yield data[offset], data[start : start + size], data[offset : start + size]
         offset = start + size
 

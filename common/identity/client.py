@@ -98,8 +98,8 @@ class ManagerClient:
             async with self.request(method, address, path, limit, params=params, **body_arguments(body)) as response:
                 return await read_or_raise(response)
         except (aiohttp.ClientError, OSError) as error:
-            manager = "this node's manager" if address.startswith("unix://") else f"the manager at {address}"
-            raise Unavailable(f"{manager} cannot be asked: {describe_request_error(error)}") from None
+            manager = "the local manager" if address.startswith("unix://") else f"the manager at {address}"
+            raise Unavailable(f"{manager} is unreachable: {describe_request_error(error)}") from None
 
     async def call_any(
         self,
@@ -127,12 +127,12 @@ class ManagerClient:
 
     def _resolve_target(self, address: str, path: str) -> tuple[aiohttp.ClientSession, dict[str, Any]]:
         if self._closed:
-            raise Unavailable("this daemon is stopping: try again when it has started again")
+            raise Unavailable("the daemon is shutting down: try again after it restarts")
         if address.startswith("unix://"):
             socket_path = address.removeprefix("unix://")
             return self._session(socket_path), {"url": f"http://manager{path}"}
         if (context := self._get_tls_context()) is None:
-            raise Unavailable("this node has no certificate: it is in no cluster with others, or it is locked")
+            raise Unavailable("this node has no certificate: it has not joined a cluster, or it is locked")
         return self._session(""), {"url": f"https://{address}{path}", "ssl": context, "server_hostname": SERVER_NAME}
 
     def _session(self, socket_path: str) -> aiohttp.ClientSession:
@@ -150,7 +150,7 @@ class ManagerClient:
 
 async def first_available(addresses: Iterable[T], call: Callable[[T], Awaitable[ResultT]]) -> ResultT:
     """Call `call` for each address until one does not raise Unavailable. Raises the last Unavailable if all do."""
-    last_error: ShoalError = Unavailable("no manager is known: give the address of one")
+    last_error: ShoalError = Unavailable("no known managers: specify a manager address")
     for address in addresses:
         try:
             return await call(address)
@@ -160,7 +160,6 @@ async def first_available(addresses: Iterable[T], call: Callable[[T], Awaitable[
 
 
 def body_arguments(body: object) -> dict[str, Any]:
-    """Return the aiohttp arguments for a request body and its content type."""
     raw = isinstance(body, bytes)
     content_type = "application/octet-stream" if raw else "application/json"
     return {
@@ -177,5 +176,5 @@ async def read_or_raise(response: aiohttp.ClientResponse) -> bytes:
     try:
         message = msgspec.json.decode(data)["message"]
     except (msgspec.DecodeError, KeyError, TypeError):
-        message = f"the manager answered with status {response.status}"
+        message = f"the manager responded with status {response.status}"
     raise error_from_status(response.status, message)

@@ -45,8 +45,8 @@ class IdentityFile:
             return self._create()
         except (msgspec.DecodeError, OSError) as error:
             raise Unavailable(
-                f"this node's identity in {self.path} cannot be read ({error}): restore the file from a backup, or move it away, "
-                "then the node starts again as a cluster of its own"
+                f"cannot read the node identity from {self.path} ({error}): restore the file from a backup, or move "
+                "it aside to start as a new single-node cluster"
             ) from None
 
     def save(self, identity: Identity) -> None:

@@ -18,8 +18,8 @@ RENEWAL_JITTER = 0.1  # fraction of the certificate's lifetime, added to the hal
 class Keys(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Holds a node's secret keys.
 
-    `tls` is the certificate's private key as PEM. On managers, `cluster` is the Vault's encryption key, and `others` are its
-    previous and upcoming keys. `log` encrypts this member's Raft log, and is empty if the log is still unencrypted.
+    `tls` is the certificate's private key as PEM. On managers, `cluster` is the Vault's encryption key, and `other_cluster_keys` are
+    the previous and upcoming ones. `log` encrypts this member's Raft log, and is empty if the log is still unencrypted.
     """
 
     tls: str = ""
@@ -76,7 +76,6 @@ def cluster_key_digest(key: bytes) -> str:
 
 
 def new_key() -> bytes:
-    """Generate a random key for `Keys`."""
     return os.urandom(KEY_SIZE)
 
 

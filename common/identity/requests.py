@@ -26,7 +26,7 @@ ROOTS_PATH, JOIN_PATH, RENEW_PATH, RENEW_EXPIRED_PATH, LOCKED_CERTIFICATE_PATH =
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Requests a first certificate. `knows` lists the node's features, as in NodeDescription.task_fields."""
+    """Requests a first certificate. `features` is as in NodeDescription."""
 
     token: str
     csr: str  # PEM; only its public key is used
@@ -119,7 +119,7 @@ def _decode_response(data: bytes) -> CertificateResponse:
     try:
         return msgspec.json.decode(data, type=CertificateResponse)
     except msgspec.DecodeError as error:
-        raise Unavailable(f"the manager's answer cannot be read: {error}") from None
+        raise Unavailable(f"invalid response from the manager: {error}") from None
 
 
 async def call_manager_once(

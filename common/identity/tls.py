@@ -29,7 +29,7 @@ class Peer(msgspec.Struct, frozen=True):
     node_id: str
     role: str
     cluster_id: str
-    begin: float = 0.0  # the certificate's backdated notBefore, in Unix seconds
+    begin: float = 0.0  # backdated, in Unix seconds
 
 
 class Tls:
@@ -111,15 +111,15 @@ def pinned_context(roots: str) -> ssl.SSLContext:
 
 def _load_identity(context: ssl.SSLContext, identity: Identity) -> None:
     if identity.keys is None or not identity.certificate:
-        raise Unavailable("this node has no certificate: it is in no cluster with others, or it is locked")
+        raise Unavailable("this node has no certificate: it has not joined a cluster, or it is locked")
     try:
         load_tls_material(context, identity.keys.tls + identity.certificate, identity.roots)
     except (ssl.SSLError, OSError) as error:
-        raise Unavailable(f"this node's certificate and key cannot be used: {error}") from None
+        raise Unavailable(f"failed to load this node's certificate and key: {error}") from None
 
 
 def load_tls_material(context: ssl.SSLContext, key_and_cert: str, roots: str) -> None:
-    """Load a PEM key and certificate (`key_and_cert`) and the trusted `roots` into a context. Raises SSLError or OSError."""
+    """Load a PEM key and certificate and the trusted `roots` into a context. Raises SSLError or OSError."""
     # The ssl module reads keys only from files, so a memfd keeps the key off the disk.
     fd = os.memfd_create("identity", os.MFD_CLOEXEC)
     try:

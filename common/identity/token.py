@@ -21,7 +21,6 @@ class JoinToken(msgspec.Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> JoinToken:
-        """Parse a join token. Raises InvalidArgument."""
         parts = text.strip().split("-")
         if (
             len(parts) != 4
@@ -43,8 +42,8 @@ class JoinToken(msgspec.Struct, frozen=True):
             if certificate_digest(der) == self.digest:
                 return der_to_pem(der)
         raise InvalidArgument(
-            "remote CA does not match fingerprint: the root certificate of the manager is not the one that the join token was "
-            "made for. Take the token from `swarm join-token` on a manager of the right cluster"
+            "remote CA does not match fingerprint: the join token was issued for a different root certificate. Run "
+            "`shoal swarm join-token` on a manager of the cluster you want to join"
         )
 
 
@@ -55,5 +54,5 @@ def make_join_token(root: str, secret: str) -> str:
 
 def _invalid_token_error() -> InvalidArgument:
     return InvalidArgument(
-        "invalid join token: it looks like SWMTKN-1-…-…; `swarm join-token` on a manager shows it in full"
+        "invalid join token: expected SWMTKN-1-…-…; run `shoal swarm join-token` on a manager to get the full token"
     )

@@ -56,7 +56,6 @@ def subject_key_id(cert: x509.Certificate) -> x509.SubjectKeyIdentifier:
 
 
 def _key_usage(*, authority: bool) -> x509.KeyUsage:
-    """Return the key usage: certificate signing for a CA, and handshake signatures for a node."""
     return x509.KeyUsage(
         digital_signature=not authority,
         content_commitment=False,
@@ -106,7 +105,7 @@ def load_certificates(text: str) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(text.encode())
     except ValueError:
-        raise InvalidArgument("invalid certificate: a PEM text with BEGIN CERTIFICATE is needed") from None
+        raise InvalidArgument("invalid certificate: expected a PEM-encoded BEGIN CERTIFICATE block") from None
 
 
 def load_private_key(text: str) -> PrivateKey:
@@ -114,9 +113,9 @@ def load_private_key(text: str) -> PrivateKey:
     try:
         key = serialization.load_pem_private_key(text.encode(), None)
     except (ValueError, TypeError):
-        raise InvalidArgument("invalid CA key: a PEM text with an unencrypted private key is needed") from None
+        raise InvalidArgument("invalid CA key: expected an unencrypted PEM private key") from None
     if not isinstance(key, PrivateKey):
-        raise InvalidArgument("invalid CA key: ECDSA, RSA and Ed25519 keys can be used")
+        raise InvalidArgument("invalid CA key: only ECDSA, RSA and Ed25519 keys are supported")
     return key
 
 
@@ -124,7 +123,7 @@ def load_chain_and_key(text: str) -> tuple[list[x509.Certificate], PrivateKey]:
     """Load a chain and the key of its first certificate, in either order. Raises InvalidArgument if they are invalid or do not match."""
     chain, key = load_certificates(text), load_private_key("".join(_PRIVATE_KEY_PEM.findall(text)[:1]))
     if key.public_key() != chain[0].public_key():
-        raise InvalidArgument("invalid certificate: the key belongs to another one")
+        raise InvalidArgument("invalid certificate: the private key does not match the certificate")
     return chain, key
 
 
@@ -132,7 +131,7 @@ def public_key(cert: x509.Certificate) -> PublicKey:
     """Return the certificate's public key. Raises InvalidArgument for an unsupported key type."""
     key = cert.public_key()
     if not isinstance(key, PublicKey):
-        raise InvalidArgument("invalid certificate: ECDSA, RSA and Ed25519 keys can be used")
+        raise InvalidArgument("invalid certificate: only ECDSA, RSA and Ed25519 keys are supported")
     return key
 
 

@@ -48,7 +48,7 @@ __all__ = [
     "Alert",
     "AttachedContainer",
     "Autoscale",
-    "BackupPlan",
+    "BackupSchedule",
     "BackupTarget",
     "BackupTargetSpec",
     "Certificate",

@@ -25,7 +25,7 @@ class RegistryAccountSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 class RegistryAccount(Object, frozen=True, kw_only=True):
     """Stores registry credentials, encrypted in `sealed` (manager/state/cluster_credentials.py).
 
-    `trouble` is the error that the registry or helper has been returning since `failing_since`.
+    `error` is what the registry or helper has been returning since `failing_since`.
     """
 
     spec: RegistryAccountSpec

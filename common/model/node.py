@@ -61,21 +61,20 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     """Holds what a worker reports about itself at the start of a session and on every change.
 
     - `data_path`: the address for overlay traffic; empty on a standalone node.
-    - `shows_clients`: its tasks see the real client address on published ports, whichever node the connection entered through.
-    - `peers`: the host:port at which it serves blobs to other nodes, if it does.
-    - `subnets`, `own_subnets`: the subnets of the host, and those of its local networks.
+    - `preserves_client_ip`: its tasks see the real client address on published ports, whichever node accepted the connection.
+    - `peer_address`: the host:port at which it serves blobs to other nodes, if it does.
+    - `subnets`, `local_network_subnets`: the subnets of the host, and those of its local networks.
     - `taken_ports`: service ports such as `22/tcp` that host processes use, so the node does not route them to the services.
     - `known_keys`: the digests of the cluster keys that it holds as a manager.
     - `wireguard`: None if it does not support encrypted networks.
-    - `task_fields`: the features that it supports (common/model/feature_gates.py).
+    - `features`: see common/model/feature_gates.py.
     - `removed_volumes`: the IDs of the Volumes that it has removed or never had.
-    - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: the stacks that own
-      them.
-    - `volume_marks`: a fingerprint of each volume's driver options, by name (common/ids.py); None if not reported.
-    - `open`: manager nodes can access all of its containers, not only those of tasks.
-    - `web`: the error that keeps its proxy from serving routes, if any.
-    - `raw_refusals`: HAProxy's error for each route whose raw lines it rejects.
-    - `room`: the approximate free space for volume replicas, in bytes; None if not reported.
+    - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: their stacks.
+    - `volume_fingerprints`: of each volume's driver options, by name (common/ids.py); None if not reported.
+    - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
+    - `proxy_error`: why its proxy cannot serve routes, if it cannot.
+    - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
+    - `free_space`: the approximate bytes available for volume replicas; None if not reported.
     """
 
     hostname: str = ""
@@ -242,8 +241,8 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `key`, `next_key`: the digests of the current cluster key (empty for the initial one) and of its successor
       (manager/loops/key_rotation.py). Only managers hold the keys themselves.
     - `homes`: volumes of all services get placements, not only those deployed by `shoal up`.
-    - `rebalances`: tasks are rebalanced automatically when a node becomes available.
-    - `rebalancing`: the start of the running rebalance, or None once it has finished.
+    - `auto_rebalance`: tasks are rebalanced when a node becomes available.
+    - `rebalancing_since`: the start of the running rebalance, or None once it has finished.
     - `network_keys`: the number of requested key rotations for encrypted networks.
     - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/auth/ca/removal.py).
     - `removed_at`: the removal time of recently removed nodes.

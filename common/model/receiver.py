@@ -25,8 +25,8 @@ class ReceiverSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 class Alert(Spec, frozen=True, kw_only=True):
     """Describes an alert.
 
-    `about` is the name of a service or node, or empty for the cluster. `level` is as in Finding (common/protocol/checkup.py). `told` is
-    set once a notification about it was delivered. `end` is the resolution text, which is empty while the alert is active.
+    `subject` is the name of a service or node, or empty for the cluster. `level` is as in Finding (common/protocol/checkup.py).
+    `notified` is set once a notification was delivered. `resolution` is empty while the alert is active.
     """
 
     topic: str
@@ -47,9 +47,8 @@ class Alert(Spec, frozen=True, kw_only=True):
 class Receiver(Object, frozen=True, kw_only=True):
     """Stores a receiver.
 
-    Its URL and password are encrypted in `sealed` (manager/controllers/notifications/destination.py), and `server` is the displayable part.
-
-    `faults` holds its sent and pending alerts by key. `trouble` is the last delivery error, and `failing_since` is when delivery
+    Its URL and password are encrypted in `sealed` (manager/controllers/notifications/destination.py), and `server` is the displayable
+    part. `alerts` holds its sent and pending alerts by key. `error` is the last delivery error, and `failing_since` is when delivery
     started failing. Only the leader writes these three fields.
     """
 

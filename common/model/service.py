@@ -291,7 +291,7 @@ class UpdateConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class Canary(Spec, frozen=True, kw_only=True):
-    """Updates this many `tasks` first. The rest follow after `quiet` nanoseconds without a failure, or on approval if `quiet` is 0."""
+    """Updates this many `tasks` first. The rest follow after `quiet_period` nanoseconds without a failure, or on approval if 0."""
 
     tasks: Unsigned = 0
     quiet: int = 0
@@ -431,10 +431,7 @@ class UpdateStatus(Spec, frozen=True, kw_only=True):
 
 
 class CanaryState(Spec, frozen=True, kw_only=True):
-    """Tracks an update in its canary phase.
-
-    `before` is the spec version of the other tasks, and `asked_at` is when approval was requested.
-    """
+    """Tracks an update in its canary phase. The other tasks still run `previous_spec_version`."""
 
     before: int
     since: datetime
@@ -444,9 +441,8 @@ class CanaryState(Spec, frozen=True, kw_only=True):
 class JobRun(Spec, frozen=True, kw_only=True):
     """Records one run of a job.
 
-    `number` is the job iteration. It is 0 for a skipped run, whose reason is in `err`. `state` is running, complete, failed,
-    stopped or skipped. `due` is the scheduled time, or None for a manual run. `args` override the service's, and `spec_version`
-    is that of the run's tasks.
+    `iteration` is 0 for a skipped run, whose reason is in `err`. `state` is running, complete, failed, stopped or skipped. `due` is
+    the scheduled time, or None for a manual run. `args` override the service's, and `spec_version` is that of the run's tasks.
     """
 
     number: int = 0
@@ -470,7 +466,7 @@ class JobStatus(Spec, frozen=True, kw_only=True):
 
 
 class ScalingStatus(Spec, frozen=True, kw_only=True):
-    """Records the last autoscaling change: its time, the previous replica count and the reason. `trouble` is why scaling is blocked."""
+    """Records the last autoscaling change. `error` is why scaling is blocked."""
 
     at: datetime | None = None
     before: int = 0

@@ -23,12 +23,12 @@ class PinnedImage(Spec, frozen=True, kw_only=True):
 class Deployment(Spec, frozen=True, kw_only=True):
     """Holds the body of POST /shoal/v1/cluster/stacks/{name}.
 
-    - `images`, `accounts`: pinned images and X-Registry-Auth headers, by service.
+    - `images`, `credentials`: pinned images and X-Registry-Auth headers, by service.
     - `contents`: data keyed by secrets.NAME or configs.NAME.
-    - `by`: the deploying USER@HOST.
+    - `author`: the deploying USER@HOST.
     - `only`: the services to deploy. Other services, and objects that these do not use, stay unchanged.
     - `keep_networks`: leave existing networks unchanged even if their settings differ.
-    - `before`: the services as earlier releases normalized the same files, used to detect that their files have not changed.
+    - `legacy_services`: the services as earlier releases normalized the same files, used to detect unchanged files.
     - `inactive`: services that no active profile enables. They stay unchanged if they exist.
     - `notes`: messages about the files to include in the plan.
     - `renew_volumes`: replaced tasks get new anonymous volumes.
@@ -83,9 +83,8 @@ class Stack(Object, frozen=True, kw_only=True):
     """Stores a stack.
 
     - `revisions`: the most recent ones within MAX_REVISIONS and MAX_REVISIONS_SIZE, oldest first.
-    - `contents`, `accounts`: their secret and config data, and registry credentials, encrypted by the Vault.
-    - `follow`: the GitOps source, if any. `commit` is the last deployed commit, `trouble` the sync error, and `hosts` the known
-      SSH host keys.
+    - `contents`, `credentials`: their secret and config data, and registry credentials, encrypted by the Vault.
+    - `follow`: the GitOps source, if any. `commit` is the last deployed commit, and `known_hosts` holds SSH host keys.
     """
 
     spec: StackSpec

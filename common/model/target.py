@@ -14,10 +14,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """Holds a decrypted backup target, as nodes use it.
 
     - `repository`: a local directory or a restic repository URL. It is also the `name` of an unnamed target.
-    - `begun`: the repository is known to be initialized, so its absence is an error and it must not be created again.
+    - `initialized`: the repository is known to exist, so its absence is an error and it must not be created again.
     - `shared`: managers store the target, and its secrets are never written to a node's disk.
-    - `places`: the cluster nodes that host the repository. The first one maintains it.
-    - `keep`: the retention policy of each volume with scheduled backups (BackupPlan), sent to the maintaining node.
+    - `nodes`: the cluster nodes that host the repository. The first one maintains it.
+    - `keep`: the retention policy of each volume with scheduled backups (BackupSchedule), sent to the maintaining node.
     """
 
     name: str

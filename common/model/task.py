@@ -86,16 +86,14 @@ class Task(Object, frozen=True, kw_only=True):
     (manager/state/specs.py), and is stored only if the service has been deleted.
 
     These fields are filled in for the worker:
-
     - `service_annotations`: the service's labels, for use in templates.
-    - `has_account`: the assignments include registry credentials for the image.
+    - `has_credentials`: the assignments include registry credentials for the image.
     - `confined`: a user with the deploy role configured the service.
     - `fresh`: the container inherits nothing from its predecessor, as in scheduled runs.
 
     These fields are the managers' bookkeeping:
-
     - `restarts`: the slot's restart times that count against the restart policy, adjusted to exclude time when no task ran.
-    - `tries`: the slot's consecutive restarts since one of its tasks came up; 0 if no task has exited unprompted.
+    - `consecutive_restarts`: of the slot, since one of its tasks came up; 0 if no task has exited unprompted.
     - `settled_at`: when a rolling update saw this task running and healthy.
     - `replaces`: the ID of a task on another node that this one replaces once it is serving (manager/loops/balance.py).
     """

@@ -22,10 +22,7 @@ class UserSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class Credential(Spec, frozen=True, kw_only=True):
-    """Identifies a token or certificate by the SHA-256 of its text or DER.
-
-    It expires at `until`. `used` is the last use that managers recorded, or EPOCH if there is none.
-    """
+    """Identifies a token or certificate by the SHA-256 of its text or DER. `last_used_at` is EPOCH if no use was recorded."""
 
     digest: bytes
     until: datetime

@@ -25,10 +25,10 @@ class VolumeHomeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Holds the settings declared by the services that mount the volume.
 
     - `copies`: the number of replicas on other nodes.
-    - `after`: the failover timeout, in nanoseconds without contact with the primary.
+    - `failover_after`: nanoseconds without contact with the primary.
     - `pause`: whether writing containers are frozen for the final pass of a replication.
-    - `before`, `behind`: hooks that run before and after that pass if `pause` is off, each only in the tasks that declare it.
-    - `anew`: whether a task starts with an empty volume after the failover timeout if there is no replica.
+    - `pre_copy`, `post_copy`: hooks that run around that pass if `pause` is off, each only in the tasks that declare it.
+    - `reprovision`: whether a task starts with an empty volume after the failover timeout if there is no replica.
     """
 
     name: str = ""
@@ -44,14 +44,14 @@ class VolumeHomeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 class VolumeState(Spec, frozen=True, kw_only=True):
     """Holds a node's report about a volume. If all fields are defaults, the node has no data for it.
 
-    - `number`: the placement epoch that the data belongs to.
-    - `taken`: the time of a replica's snapshot; EPOCH on the primary.
+    - `epoch`: the placement epoch that the data belongs to.
+    - `taken_at`: the time of a replica's snapshot; EPOCH on the primary.
     - `size`: in bytes.
-    - `aside`: the names of volumes that preserve data from an earlier epoch.
-    - `backed_up`: the start of the last successful backup.
-    - `saving`, `saved`: the start of the running backup (EPOCH if none) and its progress, in steps of 10 percent.
-    - `trouble`: the error of the last replication or backup.
-    - `handed`: the `closing` count of a closed placement for which the next primary has received all data.
+    - `preserved_volumes`: the names of volumes that hold data from an earlier epoch.
+    - `backed_up_at`: the start of the last successful backup.
+    - `backup_started_at`, `backup_percent`: the start of the running backup (EPOCH if none) and its progress, in steps of 10.
+    - `error`: from the last replication or backup.
+    - `handoff_count`: the `close_count` of a closed placement for which the next primary has received all data.
     """
 
     number: int = 0
@@ -68,14 +68,14 @@ class VolumeState(Spec, frozen=True, kw_only=True):
 class VolumeHome(Object, frozen=True, kw_only=True):
     """Records a volume's placement. `node_id` is the primary.
 
-    - `number`: the epoch, incremented whenever the primary changes, so data from a lower epoch is stale.
+    - `epoch`: incremented whenever the primary changes, so data from a lower epoch is stale.
     - `copies`: the IDs of the nodes that should hold replicas.
     - `states`: each node's report, by node ID.
     - `moving`: the ID of the replica node that is to become the primary.
-    - `closed`: no task may use the volume until the move completes. `closing` counts how often it has been closed.
+    - `closed`: no task may use the volume until the move completes. `close_count` counts how often it has been closed.
     - `since`: when the move started, or when the volume was closed for it.
-    - `note`: why the last move was aborted.
-    - `leaving`: the volume is being removed from all nodes.
+    - `abort_reason`: why the last move was aborted.
+    - `pending_removal`: the volume is being removed from all nodes.
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
     """

@@ -63,7 +63,6 @@ class WebRoute(Spec, frozen=True, kw_only=True):
 
     @property
     def host_path(self) -> str:
-        """Return the host and path, without the task port."""
         return f"{self.host}{self.path}"
 
     @property
@@ -91,9 +90,8 @@ class WebCertificate(Object, frozen=True, kw_only=True):
 
     - `chain`, `sealed_key`: the certificate and its encrypted key; empty until the first order completes.
     - `renew_at`: when the next order is due.
-    - `order`: the pending order as the `acme` library serializes it, with its encrypted key, so that the next leader can resume
-      it.
-    - `failures`, `trouble`, `next_try`: the consecutive failures, the last error, and the earliest time to retry.
+    - `order`: the pending order as the `acme` library serializes it, with its encrypted key, for the next leader to resume.
+    - `failures`, `error`, `retry_at`: the consecutive failures, the last error, and the earliest time to retry.
     """
 
     spec: WebCertificateSpec

@@ -9,5 +9,5 @@ def describe_request_error(error: BaseException) -> str:
     if host and port and reason:
         return f"cannot connect to {host}:{port} ({reason})"
     if isinstance(error, TimeoutError) and not str(error):
-        return "no answer in time"
+        return "request timed out"
     return str(error) or type(error).__name__

@@ -18,5 +18,7 @@ def configured_mtu(options: Mapping[str, str]) -> int | None:
     if not text:
         return None
     if not text.isascii() or not text.isdigit() or not 68 <= int(text) <= 65535:
-        raise InvalidArgument(f"invalid value {text!r} of network option {name!r}: a number from 68 to 65535 is needed")
+        raise InvalidArgument(
+            f"invalid value {text!r} for network option {name!r}: must be an integer from 68 to 65535"
+        )
     return int(text)

@@ -27,7 +27,7 @@ def parse_listen_address(text: str) -> ListenAddress:
     """Parse localhost:PORT or IP:PORT. Raises InvalidArgument."""
     host, _, port = text.rpartition(":")
     if not (host and port.isdecimal() and 0 <= int(port) < 1 << 16):
-        raise InvalidArgument(f"invalid registry address {text!r}: it looks like localhost:5000, or is {OFF}")
+        raise InvalidArgument(f"invalid registry address {text!r}: expected localhost:PORT, IP:PORT or {OFF}")
     if host == "localhost":
         return ListenAddress(("127.0.0.1", "::1"), int(port))
     try:

@@ -15,11 +15,11 @@ def check_store(store: str, prefix: str) -> None:
     if store in ("raft", "memory"):
         return
     if not store.startswith(ETCD_SCHEME):
-        raise InvalidArgument(f"invalid store {store!r}: use raft, or etcd://HOST:PORT with more members behind commas")
+        raise InvalidArgument(f"invalid store {store!r}: use raft or etcd://HOST:PORT[,HOST:PORT...]")
     etcd_urls(store)
     if not _KEY_PREFIX.fullmatch(prefix):
         raise InvalidArgument(
-            f"invalid store prefix {prefix!r}: it looks like /shoal/NAME, of letters, digits, dots, dashes and underscores"
+            f"invalid store prefix {prefix!r}: expected a path such as /shoal/NAME with only letters, digits, dots, dashes and underscores"
         )
 
 
@@ -27,14 +27,14 @@ def etcd_urls(store: str, *, tls: bool = False) -> list[str]:
     """Return the URL of each member in an etcd:// address. Raises InvalidArgument."""
     if "@" in store:
         raise InvalidArgument(
-            "etcd's address must have no account: etcd's users do not work through its gateway. Give this node a certificate "
-            "by --store-cert"
+            "the etcd address must not contain credentials, because password authentication does not work through "
+            "etcd's gateway: use a client certificate (--store-cert)"
         )
     members = store.removeprefix(ETCD_SCHEME).split(",")
     for member in members:
         host, colon, port = member.rpartition(":")
         if not colon or not _is_valid_host(host) or not port.isdecimal() or not 0 < int(port) < 65536:
-            raise InvalidArgument(f"invalid etcd member {member!r} in store {store!r}: it looks like HOST:2379")
+            raise InvalidArgument(f"invalid etcd member {member!r} in store {store!r}: expected HOST:PORT")
     return [f"{'https' if tls else 'http'}://{member}" for member in members]
 
 

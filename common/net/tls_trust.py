@@ -20,5 +20,4 @@ def create_client_context(ca_file: Path | str | None = None) -> ssl.SSLContext:
 
 @cache
 def system_client_context() -> ssl.SSLContext:
-    """Return a cached client context that trusts the system's CAs."""
     return create_client_context()

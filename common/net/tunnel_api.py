@@ -25,7 +25,7 @@ class NodeLocation(msgspec.Struct, frozen=True, kw_only=True):
 class ContainerLocation(NodeLocation, frozen=True, kw_only=True):
     """Locates a container. For a standalone container, `task_id` is empty and `task_name` is the container's name.
 
-    `closed`, if set, is the reason the caller may not enter the container even though it belongs to one of the caller's stacks.
+    `denial_reason`, if set, is why the caller may not enter the container even though it belongs to one of the caller's stacks.
     """
 
     task_id: str

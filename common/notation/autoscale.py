@@ -17,7 +17,7 @@ def parse_percent(text: str) -> int:
     try:
         return parse_uint(text.strip().removesuffix("%"))
     except ValueError:
-        raise ValueError(f"invalid share {text!r}: write a whole number of percent, as 70%") from None
+        raise ValueError(f"invalid percentage {text!r}: expected an integer such as 70%") from None
 
 
 def parse_finite_float(text: str) -> float:
@@ -26,7 +26,7 @@ def parse_finite_float(text: str) -> float:
     except ValueError:
         number = nan
     if not isfinite(number):
-        raise ValueError(f"invalid number {text!r}: write a decimal, as 20 or 0.5")
+        raise ValueError(f"invalid number {text!r}: expected a decimal such as 20 or 0.5")
     return number
 
 

@@ -20,7 +20,7 @@ RETENTION_PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
 _MINUTE = 60 * 10**9  # nanoseconds
 _DAY = 24 * 60 * _MINUTE
 _MAX_RETAINED = 10_000
-_SYNTAX_HINT = "write a target and settings, as `offsite every=6h daily=7 weekly=4`"
+_SYNTAX_HINT = "expected a target and options, such as `offsite every=6h daily=7 weekly=4`"
 
 
 def format_backup_label(value: Mapping[str, Any] | str) -> str:
@@ -32,9 +32,9 @@ def format_backup_label(value: Mapping[str, Any] | str) -> str:
     else:
         keep = value.get("keep") or {}
         if unknown := [*(value.keys() - {"to", "every", "keep"})]:
-            raise ValueError(f"unknown setting {unknown[0]!r} of a backup: known are to, every and keep")
+            raise ValueError(f"unknown backup option {unknown[0]!r}: supported options are to, every and keep")
         if not isinstance(keep, dict):
-            raise ValueError(f"invalid value {keep!r} of keep: write {{daily: 7, weekly: 4}}")
+            raise ValueError(f"invalid value {keep!r} for keep: expected a mapping such as {{daily: 7, weekly: 4}}")
         settings = ({"every": value["every"]} if value.get("every") else {}) | keep
         text = " ".join([str(value.get("to") or ""), *(f"{name}={setting}" for name, setting in settings.items())])
     parse_backup(text)
@@ -47,7 +47,7 @@ def parse_backup(text: str) -> BackupPlan:
 
     target, *settings = text.split(" ")
     if not target or "=" in target:
-        raise ValueError(f"invalid backup {text!r}: its target is missing: {_SYNTAX_HINT}")
+        raise ValueError(f"backup {text!r} has no target: {_SYNTAX_HINT}")
     every, keep = _DAY, {}
     for setting in filter(None, settings):
         name, _, value = setting.partition("=")
@@ -56,9 +56,11 @@ def parse_backup(text: str) -> BackupPlan:
         elif name in RETENTION_PERIODS:
             keep[name] = parse_int_field(name, value)
         else:
-            raise ValueError(f"unknown setting {name!r} of a backup: known are every, {', '.join(RETENTION_PERIODS)}")
+            raise ValueError(
+                f"unknown backup option {name!r}: supported options are every, {', '.join(RETENTION_PERIODS)}"
+            )
     if not _MINUTE <= every <= 366 * _DAY:
-        raise ValueError("a volume can be saved once a minute at most, and once in 366 days at least")
+        raise ValueError("the backup interval must be between 1 minute and 366 days")
     if any(not 0 < count <= _MAX_RETAINED for count in keep.values()):
-        raise ValueError(f"a number of backups to keep is from 1 to {_MAX_RETAINED}")
+        raise ValueError(f"the number of backups to keep must be between 1 and {_MAX_RETAINED}")
     return BackupPlan(to=target, every=every, keep=keep)

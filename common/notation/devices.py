@@ -20,9 +20,9 @@ def parse_device(text: str) -> dict[str, str]:
         elif part and not set(part) - set("rwm"):
             permissions = part
         else:
-            raise ValueError(f"invalid device {text!r}: write PATH[:PATH IN CONTAINER][:rwm]")
+            raise ValueError(f"invalid device {text!r}: expected HOST_PATH[:CONTAINER_PATH][:rwm]")
     if not path.startswith("/") or len(parts) > 3:
-        raise ValueError(f"invalid device {text!r}: write PATH[:PATH IN CONTAINER][:rwm]")
+        raise ValueError(f"invalid device {text!r}: expected HOST_PATH[:CONTAINER_PATH][:rwm]")
     return {"PathOnHost": path, "PathInContainer": target or path, "CgroupPermissions": permissions}
 
 
@@ -76,16 +76,16 @@ def parse_ulimit(text: str) -> dict[str, Any]:
     try:
         low, high = int(soft), int(hard if colon else soft)
     except ValueError:
-        raise ValueError(f"invalid ulimit {text!r}: write NAME=SOFT[:HARD]") from None
+        raise ValueError(f"invalid ulimit {text!r}: expected NAME=SOFT[:HARD]") from None
     if not name or not equals:
-        raise ValueError(f"invalid ulimit {text!r}: write NAME=SOFT[:HARD]")
+        raise ValueError(f"invalid ulimit {text!r}: expected NAME=SOFT[:HARD]")
     if high != -1 and (low > high or low == -1):
-        raise ValueError(f"invalid ulimit {text!r}: the soft limit is above the hard limit")
+        raise ValueError(f"invalid ulimit {text!r}: the soft limit exceeds the hard limit")
     return {"Name": name, "Soft": low, "Hard": high}
 
 
 def _path_and_value(text: str, placeholder: str) -> tuple[str, str]:
     path, colon, value = text.rpartition(":")
     if not colon or not path.startswith("/dev/"):
-        raise ValueError(f"invalid argument {text!r}: write /dev/PATH:{placeholder}")
+        raise ValueError(f"invalid argument {text!r}: expected /dev/PATH:{placeholder}")
     return path, value

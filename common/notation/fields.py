@@ -20,7 +20,7 @@ def parse_fields(text: str, allowed: Iterable[str] = ()) -> list[tuple[str, str 
         name, equals, value = cell.partition("=")
         name = name.strip().lower()
         if allowed and name not in allowed:
-            raise ValueError(f"invalid field {name!r} in {text!r}: known are {', '.join(allowed)}")
+            raise ValueError(f"invalid field {name!r} in {text!r}: supported fields are {', '.join(allowed)}")
         fields.append((name, value if equals else None))
     if not fields:
         raise ValueError("invalid argument: the value is empty")
@@ -32,7 +32,7 @@ def parse_bool_field(name: str, value: str | None) -> bool:
     booleans = {"1": True, "true": True, "0": False, "false": False}
     flag = True if value is None else booleans.get(value.lower())
     if flag is None:
-        raise ValueError(f"invalid value {value!r} of {name}: true or false is needed")
+        raise ValueError(f"invalid value {value!r} for {name}: must be true or false")
     return flag
 
 
@@ -40,4 +40,4 @@ def parse_int_field(name: str, value: str | None, base: int = 10) -> int:
     try:
         return int(value or "", base)
     except ValueError:
-        raise ValueError(f"invalid value {value!r} of {name}: a whole number is needed") from None
+        raise ValueError(f"invalid value {value!r} for {name}: must be an integer") from None

@@ -16,10 +16,12 @@ _DERIVED_PREFIX = "02:42:"
 def parse_mac(text: str) -> str:
     """Validate and normalize a unicast MAC address. Raises ValueError."""
     if not _MAC_PATTERN.fullmatch(text):
-        raise ValueError(f"invalid MAC address {text!r}: write it as 02:00:00:00:00:01")
+        raise ValueError(f"invalid MAC address {text!r}: expected a format such as 02:00:00:00:00:01")
     mac = text.lower().replace("-", ":")
     if int(mac[:2], 16) & 1 or mac == "00:00:00:00:00:00":
-        raise ValueError(f"invalid MAC address {text!r}: it is no single interface's. Let it begin with 02")
+        raise ValueError(
+            f"invalid MAC address {text!r}: must be a nonzero unicast address, such as one that starts with 02"
+        )
     return mac
 
 
@@ -29,8 +31,10 @@ def mac_from_ip(address: bytes) -> str:
 
 
 def mac_conflict_message(mac: str, owner: IPv4Address | IPv6Address, network: str) -> str:
-    """Return the error message for a MAC address that is reserved for the IP address `owner`."""
-    return f"invalid address {mac}: on network {network} it belongs to {owner}: choose that address with it, or let it begin with 02:00"
+    return (
+        f"MAC address {mac} is reserved for {owner} on network {network}: assign that IP address too, or use a MAC "
+        "address that starts with 02:00"
+    )
 
 
 def ip_from_mac(mac: str, subnets: Iterable[IPv4Network | IPv6Network]) -> IPv4Address | IPv6Address | None:

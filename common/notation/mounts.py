@@ -25,7 +25,7 @@ def split_volumes(values: Iterable[str]) -> tuple[list[str], dict[str, dict[str,
     for value in values:
         source, colon, rest = value.partition(":")
         if not value or (colon and not rest):
-            raise ValueError(f"invalid volume {value!r}: write SOURCE:TARGET[:OPTIONS], or the TARGET alone")
+            raise ValueError(f"invalid volume {value!r}: expected SOURCE:TARGET[:OPTIONS] or TARGET")
         if not colon:
             anonymous[value] = {}
         elif not source:
@@ -38,7 +38,7 @@ def split_volumes(values: Iterable[str]) -> tuple[list[str], dict[str, dict[str,
 def split_tmpfs(text: str) -> tuple[str, str]:
     path, _, options = text.partition(":")
     if not path.startswith("/"):
-        raise ValueError(f"invalid tmpfs {text!r}: an absolute path is needed")
+        raise ValueError(f"invalid tmpfs {text!r}: the path must be absolute")
     return path, options
 
 
@@ -57,13 +57,13 @@ def _validate_mount(mount: Mount, text: str) -> None:
         raise ValueError(f"invalid mount {text!r}: target is required")
     for section in ("BindOptions", "VolumeOptions", "TmpfsOptions", "ImageOptions"):
         if section in mount and section.lower().removesuffix("options") != kind:
-            raise ValueError(f"invalid mount {text!r}: {section} do not fit type={kind}")
+            raise ValueError(f"invalid mount {text!r}: {section} cannot be used with type={kind}")
     if kind in ("bind", "image") and not mount.get("Source"):
-        raise ValueError(f"invalid mount {text!r}: type={kind} needs a source")
+        raise ValueError(f"invalid mount {text!r}: type={kind} requires a source")
     if kind == "bind":
         mount["Source"] = _absolute(mount["Source"])
     if kind == "tmpfs" and mount.get("Source"):
-        raise ValueError(f"invalid mount {text!r}: type=tmpfs has no source")
+        raise ValueError(f"invalid mount {text!r}: type=tmpfs does not accept a source")
 
 
 def _absolute(source: str) -> str:
@@ -73,7 +73,7 @@ def _absolute(source: str) -> str:
 def _string_setter(path: str) -> Setter:
     def set_text(mount: Mount, name: str, value: str | None) -> None:
         if not value:
-            raise ValueError(f"invalid mount: {name} needs a value")
+            raise ValueError(f"invalid mount: {name} requires a value")
         _set_nested(mount, path, value)
 
     return set_text
@@ -87,7 +87,7 @@ def _pair_setter(path: str) -> Setter:
     def set_pair(mount: Mount, name: str, value: str | None) -> None:
         key, _, setting = (value or "").partition("=")
         if not key:
-            raise ValueError(f"invalid mount: {name} needs key=value")
+            raise ValueError(f"invalid mount: {name} requires key=value")
         section, field = path.split(".")
         mount.setdefault(section, {}).setdefault(field, {})[key] = setting
 
@@ -102,7 +102,7 @@ def _set_driver_option(mount: Mount, name: str, value: str | None) -> None:
 
 def _set_type(mount: Mount, name: str, value: str | None) -> None:
     if value not in MOUNT_TYPES:
-        raise ValueError(f"invalid mount type {value!r}: known are {', '.join(MOUNT_TYPES)}")
+        raise ValueError(f"invalid mount type {value!r}: must be one of {', '.join(MOUNT_TYPES)}")
     mount["Type"] = value
 
 
@@ -110,7 +110,7 @@ def _set_recursive(mount: Mount, name: str, value: str | None) -> None:
     settings = {"enabled": {}, "disabled": {"NonRecursive": True}, "writable": {"ReadOnlyNonRecursive": True}}
     options = {**settings, "readonly": {"ReadOnlyForceRecursive": True}}.get(value or "")
     if options is None:
-        raise ValueError(f"invalid bind-recursive {value!r}: known are enabled, disabled, writable, readonly")
+        raise ValueError(f"invalid bind-recursive {value!r}: must be enabled, disabled, writable or readonly")
     mount.setdefault("BindOptions", {}).update(options)
 
 

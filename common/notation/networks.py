@@ -23,7 +23,7 @@ def parse_network(text: str) -> Attachment:
     for field, raw in parse_fields(text, _FIELDS):
         value = raw or ""
         if not value:
-            raise ValueError(f"invalid network {text!r}: {field} needs a value")
+            raise ValueError(f"invalid network {text!r}: {field} requires a value")
         if field == "name":
             name = value
         else:
@@ -59,16 +59,16 @@ def parse_host(text: str) -> str:
     """Normalize name:ip or name=ip to name:ip. An IPv6 address may be in brackets."""
     positions = [text.index(separator) for separator in "=:" if separator in text]
     if not positions:
-        raise ValueError(f"invalid host {text!r}: write NAME:ADDRESS")
+        raise ValueError(f"invalid host {text!r}: expected NAME:ADDRESS")
     index = min(positions)
     name, ip = text[:index], text[index + 1 :].removeprefix("[").removesuffix("]")
     if not name or not ip:
-        raise ValueError(f"invalid host {text!r}: write NAME:ADDRESS")
+        raise ValueError(f"invalid host {text!r}: expected NAME:ADDRESS")
     if ip != "host-gateway":
         import ipaddress
 
         try:
             ipaddress.ip_address(ip)
         except ValueError:
-            raise ValueError(f"invalid host {text!r}: {ip!r} is no IP address") from None
+            raise ValueError(f"invalid host {text!r}: {ip!r} is not an IP address") from None
     return f"{name}:{ip}"

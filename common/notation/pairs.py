@@ -13,7 +13,7 @@ def parse_pair(text: str) -> tuple[str, str]:
     """Split key=value. The key and the equals sign are required."""
     key, equals, value = text.partition("=")
     if not key or not equals:
-        raise ValueError(f"invalid argument {text!r}: write key=value")
+        raise ValueError(f"invalid argument {text!r}: expected key=value")
     return key, value
 
 
@@ -21,7 +21,7 @@ def parse_label(text: str) -> tuple[str, str]:
     """Split key[=value]."""
     key, _, value = text.partition("=")
     if not key:
-        raise ValueError(f"invalid label {text!r}: write key=value")
+        raise ValueError(f"invalid label {text!r}: expected key=value")
     return key, value
 
 
@@ -60,7 +60,7 @@ def _validate_variable(setting: str, path: str) -> str:
     name = setting.partition("=")[0]
     where = f" in {path}" if path else ""
     if not name:
-        raise ValueError(f"invalid environment variable {setting!r}{where}: it has no name")
+        raise ValueError(f"invalid environment variable {setting!r}{where}: the name is empty")
     if any(c.isspace() for c in name):
-        raise ValueError(f"invalid environment variable {setting!r}{where}: its name holds white space")
+        raise ValueError(f"invalid environment variable {setting!r}{where}: the name contains whitespace")
     return setting

@@ -15,11 +15,13 @@ def parse_restart(text: str) -> dict[str, Any]:
     """Parse a value such as on-failure:3 to a RestartPolicy."""
     name, colon, count = text.partition(":")
     if name not in RESTART_POLICIES:
-        raise ValueError(f"invalid restart policy {text!r}: known are {', '.join(RESTART_POLICIES)}")
+        raise ValueError(f"invalid restart policy {text!r}: must be one of {', '.join(RESTART_POLICIES)}")
     if not colon:
         return {"Name": name}
     if not count.isdigit() or name != "on-failure":
-        raise ValueError(f"invalid restart policy {text!r}: only on-failure takes a count, as on-failure:3")
+        raise ValueError(
+            f"invalid restart policy {text!r}: only on-failure accepts a retry count, such as on-failure:3"
+        )
     return {"Name": name, "MaximumRetryCount": int(count)}
 
 
@@ -69,7 +71,7 @@ def _read_profile(path: str) -> str:
     except OSError as error:
         raise ValueError(f"cannot read the seccomp profile {path}: {error.strerror or error}") from None
     except ValueError as error:
-        raise ValueError(f"the seccomp profile {path} is not JSON: {error}") from None
+        raise ValueError(f"seccomp profile {path} is not valid JSON: {error}") from None
 
 
 def health_test(command: str | None, disabled: bool) -> list[str] | None:

@@ -31,7 +31,7 @@ def parse_published(text: str) -> list[Port]:
     container, _, protocol = container.partition("/")
     protocol = (protocol or "tcp").lower()
     if protocol not in PROTOCOLS:
-        raise ValueError(f"invalid port {text!r}: known protocols are {', '.join(PROTOCOLS)}")
+        raise ValueError(f"invalid port {text!r}: protocol must be one of {', '.join(PROTOCOLS)}")
     return [Port(private, protocol, public, ip) for private, public in _pair_ranges(container, host, text)]
 
 
@@ -46,7 +46,9 @@ def port_bindings(ports: Iterable[Port]) -> dict[str, list[dict[str, str]]]:
 def parse_exposed(text: str) -> list[str]:
     """Expand 80-82/udp to ["80/udp", "81/udp", "82/udp"]."""
     if ":" in text:
-        raise ValueError(f"invalid port {text!r} to expose: write PORT[-PORT][/PROTOCOL]; -p publishes it on the host")
+        raise ValueError(
+            f"invalid exposed port {text!r}: expected PORT[-PORT][/PROTOCOL]; use -p to publish it on the host"
+        )
     return [port.key for port in parse_published(text)]
 
 
@@ -57,7 +59,7 @@ def _split(text: str) -> tuple[str, str, str]:
     if text.startswith("["):
         ip, closing, rest = text[1:].partition("]:")
         if not closing:
-            raise ValueError(f"invalid port {text!r}: an IPv6 address ends with ']:'")
+            raise ValueError(f"invalid port {text!r}: missing ']:' after the IPv6 address")
     parts = rest.split(":")
     if len(parts) == 3 and not ip:
         return parts[0], parts[1], parts[2]
@@ -65,7 +67,7 @@ def _split(text: str) -> tuple[str, str, str]:
         return ip, parts[0], parts[1]
     if len(parts) == 1 and not ip:
         return "", "", parts[0]
-    raise ValueError(f"invalid port {text!r}: write [IP:][HOST:]PORT[/PROTOCOL]")
+    raise ValueError(f"invalid port {text!r}: expected [IP:][HOST:]PORT[/PROTOCOL]")
 
 
 def _pair_ranges(container: str, host: str, text: str) -> Iterator[tuple[int, str]]:
@@ -79,7 +81,7 @@ def _pair_ranges(container: str, host: str, text: str) -> Iterator[tuple[int, st
     elif high - low == last - first:
         yield from ((first + n, str(low + n)) for n in range(last - first + 1))
     else:
-        raise ValueError(f"invalid port {text!r}: the ranges {host} and {container} are not of one length")
+        raise ValueError(f"invalid port {text!r}: ranges {host} and {container} must be the same length")
 
 
 def port_range(text: str, argument: str) -> tuple[int, int]:
@@ -87,9 +89,9 @@ def port_range(text: str, argument: str) -> tuple[int, int]:
     try:
         low, high = int(first), int(last if dash else first)
     except ValueError:
-        raise ValueError(f"invalid port {argument!r}: {text!r} is no port or range of ports") from None
+        raise ValueError(f"invalid port {argument!r}: {text!r} is not a port or port range") from None
     if not 0 < low <= high <= 65535:
-        raise ValueError(f"invalid port {argument!r}: {text!r} is not within 1 to 65535")
+        raise ValueError(f"invalid port {argument!r}: {text!r} is out of range (1 to 65535)")
     return low, high
 
 

@@ -15,7 +15,7 @@ def parse_selector(text: str) -> Series:
     """Parse a metric name with optional labels. Raises ValueError."""
     match = _SERIES.fullmatch(text.strip())
     if match is None:
-        raise ValueError(f'invalid metric {text!r}: write its name, or with labels as jobs{{queue="mail"}}')
+        raise ValueError(f'invalid metric {text!r}: expected a name with optional labels, such as jobs{{queue="mail"}}')
     return _series(match)
 
 

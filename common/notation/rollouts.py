@@ -23,7 +23,9 @@ def parse_canary_wait(text: str) -> int:
             return duration
     except ValueError:
         pass
-    raise ValueError(f"invalid value {text!r}: write {APPROVE}, or for how long no task may fail, as 5m")
+    raise ValueError(
+        f"invalid value {text!r}: use {APPROVE}, or a duration such as 5m that canary tasks must run without failing"
+    )
 
 
 def apply_rollout_defaults(spec: dict[str, Any]) -> None:

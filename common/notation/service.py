@@ -47,7 +47,7 @@ def parse_service_ports(text: str) -> list[dict[str, Any]]:
     protocol, mode = fields.get("protocol") or "tcp", fields.get("mode") or "ingress"
     if protocol not in PROTOCOLS or mode not in PUBLISH_MODES:
         raise ValueError(
-            f"invalid port {text!r}: protocol is one of {', '.join(PROTOCOLS)}, mode of {', '.join(PUBLISH_MODES)}"
+            f"invalid port {text!r}: protocol must be one of {', '.join(PROTOCOLS)}, and mode one of {', '.join(PUBLISH_MODES)}"
         )
     published = fields.get("published")
     ports = parse_published(f"{published + ':' if published else ''}{fields.get('target') or ''}/{protocol}")
@@ -86,7 +86,7 @@ def parse_service_host(text: str) -> str:
 def parse_preference(text: str) -> dict[str, Any]:
     strategy, _, descriptor = text.partition("=")
     if strategy != "spread" or not descriptor:
-        raise ValueError(f"invalid placement preference {text!r}: write spread=node.labels.NAME")
+        raise ValueError(f"invalid placement preference {text!r}: expected spread=node.labels.NAME")
     return {"Spread": {"SpreadDescriptor": descriptor}}
 
 
@@ -95,7 +95,7 @@ def parse_service_network(text: str) -> dict[str, Any]:
     name, settings = parse_network(text)
     unsupported = settings.keys() - {"Aliases", "DriverOpts"}
     if unsupported:
-        raise ValueError(f"invalid network {text!r}: a service chooses only alias and driver-opt")
+        raise ValueError(f"invalid network {text!r}: services support only the alias and driver-opt options")
     return {"Target": name, **settings}
 
 
@@ -103,7 +103,7 @@ def parse_resource(text: str) -> dict[str, Any]:
     """Parse a generic resource: gpu=2 is a count, and gpu=UUID1 is a named resource."""
     kind, equals, value = text.partition("=")
     if not kind or not equals or not value:
-        raise ValueError(f"invalid generic resource {text!r}: write name=count or name=id")
+        raise ValueError(f"invalid generic resource {text!r}: expected name=count or name=id")
     if value.isdigit():
         return {"DiscreteResourceSpec": {"Kind": kind, "Value": int(value)}}
     return {"NamedResourceSpec": {"Kind": kind, "Value": value}}

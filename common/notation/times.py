@@ -22,7 +22,7 @@ def parse_time_flag(text: str, now: float | None = None) -> str:
         return f"{datetime.fromisoformat(text).timestamp():.9f}"
     except ValueError:
         raise ValueError(
-            f"invalid time {text!r}: write 2026-01-02T15:04:05Z, a UNIX time in seconds, or a duration as 42m"
+            f"invalid time {text!r}: use a timestamp such as 2026-01-02T15:04:05Z, Unix seconds, or a duration such as 42m"
         ) from None
 
 

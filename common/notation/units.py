@@ -15,11 +15,13 @@ def parse_bytes(text: str) -> int:
 
     match = re.fullmatch(_SIZE, text.strip())
     if match is None:
-        raise ValueError(f"invalid size {text!r}: write a number with b, k, m, g, t or p behind it, as 512m")
+        raise ValueError(
+            f"invalid size {text!r}: expected a number with an optional unit (b, k, m, g, t, p), such as 512m"
+        )
     number = float(match[1]) if "." in match[1] else int(match[1])
     size = int(number * 1024 ** " kmgtp".index(match[2].lower() or " "))
     if size >= 1 << 63:
-        raise ValueError(f"invalid size {text!r}: it is larger than {(1 << 63) - 1} bytes")
+        raise ValueError(f"invalid size {text!r}: exceeds {(1 << 63) - 1} bytes")
     return size
 
 
@@ -33,7 +35,9 @@ def parse_duration(text: str) -> int:
     parts = re.findall(_DURATION_PART, body) if re.fullmatch(f"({_DURATION_PART})+", body) else ()
     total = sum(round(float(number) * _NANOSECONDS[unit]) for number, unit in parts)
     if not parts or total >= 1 << 63:
-        raise ValueError(f"invalid duration {text!r}: write a number and a unit (ns, us, ms, s, m, h), as 1m30s")
+        raise ValueError(
+            f"invalid duration {text!r}: expected a number and a unit (ns, us, ms, s, m, h), such as 1m30s"
+        )
     return total
 
 
@@ -56,11 +60,11 @@ def parse_cpus(text: str) -> int:
     except (ValueError, OverflowError):
         cpus = -1
     if not 0 <= cpus < 1 << 63:
-        raise ValueError(f"invalid number of CPUs {text!r}: write a decimal, as 1.5")
+        raise ValueError(f"invalid number of CPUs {text!r}: expected a decimal such as 1.5")
     return cpus
 
 
 def parse_uint(text: str) -> int:
     if not text.strip().isascii() or not text.strip().isdigit():
-        raise ValueError(f"invalid number {text!r}: a whole number from 0 is needed")
+        raise ValueError(f"invalid number {text!r}: must be a non-negative integer")
     return int(text)

@@ -62,7 +62,7 @@ def parse_route(text: str) -> dict[str, Any]:
     host, colon, port = host_port.partition(":")
     if not host or (colon and not port.isdecimal()) or "//" in path or any(c in address for c in " ,?#@"):
         raise ValueError(
-            f"invalid web address {text!r}: write a name, the tasks' port and a path as needed: shop.example.com:8000/api"
+            f"invalid web route {text!r}: expected HOST[:PORT][/PATH], such as shop.example.com:8000/api, where PORT is the container port"
         )
     route: dict[str, Any] = {"Host": _to_ascii_hostname(host, text)}
     if slash and path.strip("/"):
@@ -90,7 +90,7 @@ def parse_web_flag(text: str) -> dict[str, Any]:
     fields = parse_fields(text, allowed)
     address = next((value for name, value in fields if name == "address"), None)
     if not address:
-        raise ValueError(f"invalid web address {text!r}: address is required")
+        raise ValueError(f"invalid web route {text!r}: address is required")
     route = parse_route(address)
     for name, value in fields:
         if name != "address":
@@ -107,11 +107,11 @@ def parse_route_labels(labels: Mapping[str, str]) -> list[dict[str, Any]]:
             name, _, key = label.removeprefix(f"{WEB_LABEL}.").replace("-", "_").partition(".")
             if name not in ROUTE_SETTINGS:
                 raise ValueError(
-                    f"unknown label {label}: known are {', '.join(f'{WEB_LABEL}.{setting}' for setting in ROUTE_SETTINGS)}"
+                    f"unknown label {label}: supported labels are {', '.join(f'{WEB_LABEL}.{setting}' for setting in ROUTE_SETTINGS)}"
                 )
             if name in _SPEC_ONLY_SETTINGS:
                 raise ValueError(
-                    f"{name} cannot be set by label {label}: use --web address=…,{name}=…, or a compose file"
+                    f"{name} cannot be set with label {label}: use --web address=…,{name}=… or a compose file"
                 )
             for address in routes:
                 _add_setting(address, name, f"{label.rpartition('.')[2]}:{value}" if key else value)
@@ -125,7 +125,7 @@ def _add_setting(route: dict[str, Any], name: str, value: str | None) -> None:
         route[field] = parse_bool_field(name, value)
         return
     if not value:
-        raise ValueError(f"invalid web address: {name} needs a value")
+        raise ValueError(f"invalid web route: {name} requires a value")
     if kind == STRING_LIST:
         route[field] = [*route.get(field, ()), *value.replace(",", " ").split()]
     elif kind == LINES:
@@ -133,7 +133,7 @@ def _add_setting(route: dict[str, Any], name: str, value: str | None) -> None:
     elif kind == PAIRS:
         key, colon, rest = value.partition(":")
         if not colon:
-            raise ValueError(f"invalid value {value!r} of {name}: write NAME:VALUE")
+            raise ValueError(f"invalid value {value!r} for {name}: expected NAME:VALUE")
         route[field] = {**route.get(field, {}), key.strip(): rest.strip()}
     else:
         route[field] = _parse_scalar(kind, name, value)
@@ -155,10 +155,10 @@ def _to_ascii_hostname(host: str, text: str) -> str:
         try:
             name = name.encode("idna").decode()
         except UnicodeError:
-            raise ValueError(f"invalid web address {text!r}: {host!r} is no name that DNS knows") from None
+            raise ValueError(f"invalid web route {text!r}: {host!r} is not a valid hostname") from None
     parts = name.split(".")
     if len(name) > 253 or not all(0 < len(part) < 64 and _is_dns_label(part) for part in parts):
-        raise ValueError(f"invalid web address {text!r}: {host!r} is no name that DNS knows")
+        raise ValueError(f"invalid web route {text!r}: {host!r} is not a valid hostname")
     return f"{wildcard}{name}"
 
 

@@ -16,7 +16,7 @@ class BackupSiteRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Describes a backup operation on `volume`.
 
     `node` is a user-supplied node reference, and defaults to the volume's node. `target` defaults to that of the volume's backup
-    plan, and must exist if `strict` is set. `restored` is the volume that a restore creates.
+    schedule, and must exist if `strict` is set. `restored` is the volume that a restore creates.
     """
 
     volume: str = ""
@@ -34,10 +34,7 @@ class RestoredVolume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
-    """Holds the node and target for an operation.
-
-    `place` is None if any node can run it, and `target` is None if managers do not know it.
-    """
+    """Holds the node and target for an operation. `node` is None if any can run it, and `target` if managers do not know it."""
 
     place: NodeLocation | None = None
     target: Target | None = None

@@ -58,7 +58,7 @@ class Checkup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClusterCheckup(Checkup, frozen=True, kw_only=True):
-    """Holds a manager's response. `silent` maps the ID of each unreachable node to a finding about it."""
+    """Holds a manager's response. `unreachable` maps node IDs to a finding about each."""
 
     silent: dict[str, Finding] = {}
 
@@ -66,7 +66,7 @@ class ClusterCheckup(Checkup, frozen=True, kw_only=True):
 class StopImpact(msgspec.Struct, frozen=True, kw_only=True):
     """Predicts the impact of stopping a node.
 
-    `findings` lists what would break while it is down. `node` is its name and `state` its status. `returning` counts the running
+    `findings` lists what would break while it is down. `node` is its name and `state` its status. `restart_on_boot` counts the running
     standalone containers that restart when the machine boots.
     """
 
@@ -81,7 +81,7 @@ def run_check(check: Callable[[T], Iterable[Finding]], subject: T) -> list[Findi
     """Run a check and return its findings. If it raises, report that with the function's name as the topic."""
     try:
         return [*check(subject)]
-    except Exception as error:  # noqa: BLE001 (one check that fails must not hide what the others find)
+    except Exception as error:  # noqa: BLE001 (a failing check must not hide other findings)
         return [check_failed_finding(check.__name__, str(error) or type(error).__name__)]
 
 
@@ -94,7 +94,7 @@ async def await_check(topic: str, check: Awaitable[list[Finding]]) -> list[Findi
 
 
 def check_failed_finding(topic: str, reason: str) -> Finding:
-    return Finding(level=UNKNOWN, topic=topic, text=f"the check of {topic} could not be done: {reason}")
+    return Finding(level=UNKNOWN, topic=topic, text=f"the {topic} check could not run: {reason}")
 
 
 def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
@@ -106,29 +106,28 @@ def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
 
 
 def network_finding(difference: Difference) -> Finding:
-    """Convert a difference found by `network doctor` to a finding."""
     prefix = f"network {difference.network}: " if difference.network else ""
     if difference.thing.startswith(FORWARDING_BLOCKED):
         return Finding(
             level=ERROR,
             topic="firewall",
             text=prefix + difference.text,
-            next="run that command, by which it lets them through",
+            next="run that command to allow the traffic",
         )
     if difference.repaired:
         return Finding(level=REPAIRED, topic="network", text=prefix + difference.text)
-    return Finding(level=ERROR, topic="network", text=prefix + difference.text, next="`shoal doctor --repair`")
+    return Finding(level=ERROR, topic="network", text=prefix + difference.text, next="run `shoal doctor --repair`")
 
 
 def expiry_findings(subject: str, certificate: Certificate, now: float, remedy: str) -> Iterator[Finding]:
     """Yield a finding if the certificate has expired, or has less than 30 days and less than a quarter of its lifetime left."""
     remaining, lifetime = certificate.not_after - now, certificate.not_after - certificate.not_before
     if remaining <= 0:
-        yield Finding(level=ERROR, topic="certificates", text=f"the certificate of {subject} is over", next=remedy)
+        yield Finding(level=ERROR, topic="certificates", text=f"the certificate of {subject} has expired", next=remedy)
     elif remaining < min(_EXPIRY_WARNING_PERIOD, lifetime / 4):
         period = f"{remaining / _DAY:.0f} days" if remaining > 2 * _DAY else f"{remaining / 3600:.0f} hours"
         yield Finding(
-            level=WARNING, topic="certificates", text=f"the certificate of {subject} ends in {period}", next=remedy
+            level=WARNING, topic="certificates", text=f"the certificate of {subject} expires in {period}", next=remedy
         )
 
 
@@ -136,8 +135,11 @@ def clock_skew_findings(ahead: float, behind: float, other: str = "the manager's
     """Yield a finding if the node's clock is skewed. `ahead` and `behind` are lower bounds in seconds, relative to the `other` clock."""
     skew = max(ahead, behind)
     if skew > CLOCK_SKEW_WARNING:
-        text = f"the clock of this node is {skew:.0f} seconds {'ahead of' if ahead > behind else 'behind'} {other}"
+        text = f"this node's clock is {skew:.0f} seconds {'ahead of' if ahead > behind else 'behind'} {other}"
         level = ERROR if skew > CLOCK_SKEW_ERROR else WARNING
         yield Finding(
-            level=level, topic="clock", text=text, next="`timedatectl set-ntp true` on every machine, or install chrony"
+            level=level,
+            topic="clock",
+            text=text,
+            next="run `timedatectl set-ntp true` on every node, or install chrony",
         )

@@ -41,7 +41,7 @@ class EncryptionParams(msgspec.Struct, frozen=True):
 
 
 class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
-    """Describes a backup in plain text. If the body is encrypted, the header is authenticated with it. `made` is an ISO 8601 time."""
+    """Describes a backup in plain text. If the body is encrypted, the header is authenticated with it. `created_at` is ISO 8601."""
 
     format: int = FORMAT
     cluster_id: str
@@ -85,7 +85,6 @@ def read_backup_header(data: Bytes) -> BackupHeader:
 
 
 def encrypt_backup(data: bytes, passphrase: bytes) -> bytes:
-    """Encrypt a backup with the passphrase."""
     header, body = _split(data)
     params = EncryptionParams(os.urandom(SALT_SIZE), os.urandom(NONCE_SIZE), SCRYPT_COST)
     new_header = msgspec.structs.replace(header, sealing=params)
@@ -105,7 +104,7 @@ def decrypt_backup(data: bytes, passphrase: bytes) -> bytes:
     try:
         plain = _cipher(header.sealing, passphrase).decrypt(header.sealing.nonce, body, _encode(header))
     except InvalidTag:
-        raise Unauthorized("this passphrase does not open the backup") from None
+        raise Unauthorized("cannot decrypt the backup: incorrect passphrase") from None
     return _assemble(msgspec.structs.replace(header, sealing=None), plain)
 
 
@@ -113,7 +112,7 @@ def unpack_backup(data: bytes) -> BackupContent:
     """Return the content of an unencrypted backup. Raises InvalidArgument."""
     header, body = _split(data)
     if header.sealing is not None:
-        raise InvalidArgument("the backup is sealed: open it with its passphrase (`shoal cluster restore`)")
+        raise InvalidArgument("the backup is encrypted: restore it with `shoal cluster restore` and its passphrase")
     try:
         return msgspec.msgpack.decode(body, type=BackupContent)
     except msgspec.DecodeError:
@@ -129,7 +128,7 @@ def _assemble(header: BackupHeader, body: Bytes) -> bytes:
 def _split(data: Bytes) -> tuple[BackupHeader, memoryview]:
     view = memoryview(data)
     if view[: len(MAGIC)] != MAGIC:
-        raise InvalidArgument("this is no backup of a cluster: `shoal cluster backup` writes one")
+        raise InvalidArgument("not a cluster backup: create one with `shoal cluster backup`")
     payload, digest = view[:-_DIGEST_SIZE], view[-_DIGEST_SIZE:]
     if hashlib.sha256(payload).digest() != digest:
         raise _corrupt_error()
@@ -150,12 +149,12 @@ def _check_format(header: memoryview) -> None:
         raise _corrupt_error() from None
     if version != FORMAT:
         raise InvalidArgument(
-            f"the backup is of format {version}, this version knows {FORMAT}: restore it by a newer Shoal"
+            f"unsupported backup format {version} (this version supports {FORMAT}): restore it with a newer version of Shoal"
         )
 
 
 def _corrupt_error() -> InvalidArgument:
-    return InvalidArgument("the backup is damaged: its checksum is wrong. Use another copy of it")
+    return InvalidArgument("the backup is corrupt: use another copy")
 
 
 def _cipher(params: EncryptionParams, passphrase: bytes) -> AESGCM:

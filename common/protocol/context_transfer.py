@@ -35,7 +35,7 @@ def decode_records(data: bytes) -> Iterator[bytes]:
         start = offset + 4
         offset = start + int.from_bytes(data[offset:start], "big")
         if offset > len(data):
-            raise ValueError("it ends in the middle of a record")
+            raise ValueError("truncated record")
         yield data[start:offset]
 
 

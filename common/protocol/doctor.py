@@ -12,11 +12,11 @@ from common.model.base import EngineSpec
 
 DOCTOR_PATH = "/shoal/v1/doctor"  # on the daemon's socket
 CLUSTER_DOCTOR_PATH = "/shoal/v1/nodes-doctor"  # on the manager's socket
-FORWARDING_BLOCKED = "the block of forwarded packets"  # prefix of `thing` for a third-party firewall
+FORWARDING_BLOCKED = "the block of forwarded packets"  # prefix of `subject` for a third-party firewall
 
 
 class Difference(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Describes one difference. `thing` names the object and `text` explains it. `network` is a name, or empty for node-wide state."""
+    """Describes one difference in the object `subject`. `network` is a name, or empty for node-wide state."""
 
     thing: str
     text: str

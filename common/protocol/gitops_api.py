@@ -11,10 +11,10 @@ REPOSITORY_PATH = "/shoal/v1/repository"
 class FetchProjectRequest(Spec, frozen=True, kw_only=True):
     """Requests the project in a repository.
 
-    - `key`: the repository's token or SSH key. `hosts`: its SSH host keys, in known_hosts format.
-    - `known`: a commit for which no deployment needs to be returned.
-    - `accounts`: registry credentials for the project's images (X-Registry-Config).
-    - `cluster`: the cluster's registry credentials, by registry (X-Registry-Auth).
+    - `key`: the repository's token or SSH key. `known_hosts`: its SSH host keys.
+    - `known_commit`: a commit for which no deployment needs to be returned.
+    - `credentials`: registry credentials for the project's images (X-Registry-Config).
+    - `cluster_credentials`: the cluster's registry credentials, by registry (X-Registry-Auth).
     """
 
     stack: str

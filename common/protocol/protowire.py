@@ -33,9 +33,9 @@ def iter_fields(data: bytes) -> Iterator[tuple[int, int, Any]]:
         elif wire in (_FIXED64, _FIXED32):
             length = 8 if wire == _FIXED64 else 4
         else:
-            raise ValueError(f"wire type {wire} is unknown")
+            raise ValueError(f"unknown wire type {wire}")
         if offset + length > len(data):
-            raise ValueError("it ends in the middle of a field")
+            raise ValueError("truncated field")
         yield tag >> 3, wire, data[offset : offset + length]
         offset += length
 
@@ -50,7 +50,7 @@ def _read_varint(data: bytes, offset: int) -> tuple[int, int]:
         result |= (byte & 0x7F) << shift
         if byte < 0x80:
             return result, offset
-    raise ValueError("a number is longer than ten bytes")
+    raise ValueError("varint is longer than 10 bytes")
 
 
 def to_signed64(value: int) -> int:

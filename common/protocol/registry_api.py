@@ -79,7 +79,7 @@ class Manifest(Message, frozen=True, kw_only=True):
 
 
 class FoundManifest(Message, frozen=True, kw_only=True):
-    """Holds the manifest, if found. `known` is whether the repository exists."""
+    """Holds the manifest, if found."""
 
     manifest: Manifest | None = None
     known: bool = False
@@ -112,7 +112,7 @@ class MountBlob(Message, frozen=True, kw_only=True):
 
 
 class PutManifest(Message, frozen=True, kw_only=True):
-    """Adds a durably stored manifest and points `tags` to it. With `lacking`, it may reference missing blobs and children."""
+    """Adds a durably stored manifest and points `tags` to it. With `allow_missing`, it may reference missing blobs and children."""
 
     node_id: str
     repository: str
@@ -139,7 +139,7 @@ class DeleteRequest(Message, frozen=True, kw_only=True):
 
 
 class DeleteResult(Message, frozen=True, kw_only=True):
-    """Reports the result of a deletion. `users` are the manifests whose references prevented deleting a blob."""
+    """Reports the result of a deletion. `referenced_by` lists the manifests that prevented deleting a blob."""
 
     done: bool = False
     known: bool = False
@@ -241,7 +241,7 @@ class NodeUsage(Message, frozen=True, kw_only=True):
 
 
 class RegistryUsage(Message, frozen=True, kw_only=True):
-    """Reports the registry's usage. `size` counts each blob once, in bytes. `idle` is unreferenced, and `thin` is under-replicated."""
+    """Reports the registry's usage. `size` counts each blob once, in bytes."""
 
     config: RegistryConfig
     repositories: list[RepositoryUsage] = []

@@ -21,7 +21,7 @@ _TOKEN_PREFIX = "shoal_"  # lets secret scanners recognize leaked tokens
 
 
 class CredentialDigest(msgspec.Struct, frozen=True, array_like=True):
-    """Identifies a token or certificate by its SHA-256. `until` (expiry) and `noted` (last recorded use) are Unix seconds."""
+    """Identifies a token or certificate by its SHA-256. Times are in Unix seconds."""
 
     digest: bytes
     until: float
@@ -29,7 +29,7 @@ class CredentialDigest(msgspec.Struct, frozen=True, array_like=True):
 
 
 class UserRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Holds what a node needs to authenticate a user. `shown` lists the user's credentials."""
+    """Holds what a node needs to authenticate a user."""
 
     id: str
     name: str
@@ -39,7 +39,7 @@ class UserRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class UsersUpdate(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Holds changed `users` and the IDs of deleted ones (`gone`). With `all`, `users` is the complete list."""
+    """Holds changed `users` and the IDs of `deleted` ones. With `all`, `users` is the complete list."""
 
     all: bool = False
     users: list[UserRecord] = []
@@ -110,7 +110,6 @@ def new_token() -> str:
 
 
 def is_token(text: str) -> bool:
-    """Return whether `text` has the prefix of a user token."""
     return text.startswith(_TOKEN_PREFIX)
 
 

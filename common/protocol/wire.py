@@ -69,8 +69,8 @@ class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Describes a service on one network: its names, VIP (empty for dnsrr) and backends.
 
-    On the ingress network, `ports` are its published ports and `web` its routes. On other networks, `exposed` lists the known
-    ports of its tasks. With `wakes`, a request to a route scales the service up from zero and waits for a task.
+    On the ingress network, `ports` are its published ports and `web` its routes. On other networks, `exposed` lists the known ports of
+    its tasks. With `scales_from_zero`, a request to a route starts a task and waits for it.
     """
 
     service_id: str
@@ -92,8 +92,8 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
 class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Describes an endpoint on a cluster network: a task, an attached container, or a node on the ingress network.
 
-    `host` and `port` are the data path of its node. On an encrypted network, traffic uses the node's `wireguard`, and none is
-    sent if that is None. `shows_clients` is copied from a node's description.
+    `host` and `port` are the data path of its node. On an encrypted network, traffic uses the node's `wireguard`, and none is sent if
+    that is None. `preserves_client_ip` is copied from a node's description.
     """
 
     network_id: str
@@ -127,10 +127,9 @@ class ServiceCredentials(msgspec.Struct, frozen=True, omit_defaults=True, kw_onl
 
 
 class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Holds the settings that every proxy needs (see WebConfig), plus the secrets (`accounts`) and configs (`pages`) that routes
-    reference.
+    """Holds the settings that every proxy needs (see WebConfig), and the secrets (`accounts`) and configs (`pages`) of routes.
 
-    `mark` identifies this cluster, and proxies serve it at CLUSTER_PROBE_PATH (common/web/service_routes.py).
+    `probe_token` identifies this cluster, and proxies serve it at CLUSTER_PROBE_PATH (common/web/service_routes.py).
     """
 
     mark: str = ""
@@ -196,10 +195,10 @@ class Report(Message, frozen=True, kw_only=True):
 
 
 class Beat(Message, frozen=True, kw_only=True):
-    """Carries a heartbeat. A manager's Beat can change the `heartbeat` and `silence` intervals set by Welcome.
+    """Carries a heartbeat. A manager's Beat can change the `heartbeat` and `silence_timeout` set by Welcome.
 
-    `at` is the worker's send time in CLOCK_BOOTTIME seconds. A manager echoes the `at` of the last heartbeat known to the leader,
-    or 0 if there is none.
+    `at` is the worker's send time in CLOCK_BOOTTIME seconds. A manager echoes the `at` of the last heartbeat known to the leader, or 0
+    if there is none.
     """
 
     heartbeat: float = 0.0
@@ -256,7 +255,7 @@ class LogChunk(Message, frozen=True, kw_only=True):
 class NetworkRequest(Message, frozen=True, kw_only=True):
     """Requests a comparison of the node's kernel with the desired state of `networks` (names or IDs; empty for all).
 
-    With `repair`, differences are fixed. With `whole`, all other node checks run too. `digest` covers the assignments sent before
+    With `repair`, differences are fixed. With `all_checks`, all other node checks run too. `digest` covers the assignments sent before
     this request.
     """
 
@@ -270,8 +269,7 @@ class NetworkRequest(Message, frozen=True, kw_only=True):
 class NetworkReport(Message, frozen=True, kw_only=True):
     """Responds to a NetworkRequest. `networks` are the requested ones that the node knows.
 
-    For a `whole` request, `findings` holds the other checks' results, and `began` and `ended` are Unix seconds on the node's
-    clock.
+    For an `all_checks` request, `findings` holds the other checks' results. Times are Unix seconds on the node's clock.
     """
 
     id: str
@@ -329,9 +327,7 @@ class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tru
 
 
 class LoadRequest(Message, frozen=True, kw_only=True):
-    """Requests the resource usage of `tasks` (IDs), custom metrics (`numbers`, under any keys), and the idle time of the
-    services in `visits`.
-    """
+    """Requests the resource usage of `tasks` (IDs), custom `metrics` (under any keys), and the idle time of `idle_services`."""
 
     id: str = ""
     tasks: list[str] = []
@@ -343,7 +339,7 @@ class LoadReport(Message, frozen=True, kw_only=True):
     """Responds to a LoadRequest. `at` is in seconds on the node's monotonic clock.
 
     - `tasks`: CPU nanoseconds since the container started and memory bytes, for each running task.
-    - `numbers`: each custom metric's value or error message.
+    - `metrics`: each custom metric's value or error message.
     - `idle`: seconds since the last request to each service's routes; infinite if there was none, and omitted if unknown.
     """
 

@@ -8,9 +8,9 @@ from common.errors import InvalidArgument, Unsupported
 def check_single_line(field: str, text: str) -> None:
     """Raise InvalidArgument if a value for a line-based file, such as resolv.conf or hosts, has a newline or unprintable character."""
     if not text.isprintable():
-        raise InvalidArgument(f"invalid {field} {text!r}: line breaks and control characters cannot be part of it")
+        raise InvalidArgument(f"invalid {field} {text!r}: must not contain line breaks or control characters")
 
 
 def check_isolation(isolation: str) -> None:
     if isolation not in ("", "default"):
-        raise Unsupported(f"isolation {isolation!r} is for Windows only: leave it out")
+        raise Unsupported(f"isolation {isolation!r} is only supported on Windows: remove the option")

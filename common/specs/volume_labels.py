@@ -25,13 +25,16 @@ MIN_FAILOVER_AFTER = 15 * 10**9  # nanoseconds; nodes need this long to fence th
 
 
 def placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Return only the labels that this module parses."""
     return {name: value for name, value in labels.items() if name in PLACEMENT_LABELS}
 
 
 def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumeHomeSpec:
     """Build a volume's spec from its labels. Raises ValueError."""
-    fields = {key: _parse_label(key, labels[label]) for key in _PARSERS if (label := f"{LABEL_PREFIX}{key}") in labels}
+    fields = {
+        _SPEC_FIELDS.get(key, key): _parse_label(key, labels[label])
+        for key in _PARSERS
+        if (label := f"{LABEL_PREFIX}{key}") in labels
+    }
     return VolumeHomeSpec(name=name, **fields)
 
 
@@ -44,7 +47,7 @@ def _parse_label(key: str, text: str) -> Any:
 
 def _parse_replica_count(text: str) -> int:
     if not text.isascii() or not text.isdigit() or int(text) > MAX_VOLUME_REPLICAS:
-        raise ValueError(f"a number from 0 to {MAX_VOLUME_REPLICAS} is needed, not {text!r}")
+        raise ValueError(f"must be an integer from 0 to {MAX_VOLUME_REPLICAS}, not {text!r}")
     return int(text)
 
 
@@ -52,15 +55,17 @@ def _parse_failover_after(text: str) -> int:
     try:
         duration = parse_duration(text)
     except ValueError as error:
-        raise ValueError(f"{error}. This is a time; a command that runs after each copy is called `behind`") from None
+        raise ValueError(
+            f"{error}. This is the failover timeout; to run a command after each sync, use `post_copy`"
+        ) from None
     if duration < MIN_FAILOVER_AFTER:
-        raise ValueError(f"{text} is too short: write 15s or more. A node that restarts takes about a minute")
+        raise ValueError(f"{text} is too short: the minimum is 15s, and a node takes about a minute to reboot")
     return duration
 
 
 def _parse_on_off(text: str) -> bool:
     if text not in ("on", "off"):
-        raise ValueError(f"on or off is needed, not {text!r}")
+        raise ValueError(f"must be on or off, not {text!r}")
     return text == "on"
 
 
@@ -73,4 +78,5 @@ _PARSERS: dict[str, Callable[[str], Any]] = {
     "anew": _parse_on_off,
     "backup": parse_backup,
 }
+_SPEC_FIELDS = {"after": "failover_after", "before": "pre_copy", "behind": "post_copy", "anew": "reprovision"}
 PLACEMENT_LABELS = tuple(f"{LABEL_PREFIX}{key}" for key in _PARSERS)

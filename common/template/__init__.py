@@ -23,7 +23,7 @@ def _limit_nesting() -> Iterator[None]:
     try:
         yield
     except RecursionError:
-        raise TemplateError("it is nested too deep") from None
+        raise TemplateError("nesting is too deep") from None
 
 
 class Template:

@@ -41,7 +41,7 @@ class _LoopExit(TemplateError):
     """Carries {{break}} or {{continue}} to the enclosing range."""
 
     def __init__(self, kind: str) -> None:
-        super().__init__(f"{{{{{kind}}}}} stands in no range")
+        super().__init__(f"{{{{{kind}}}}} outside {{{{range}}}}")
         self.kind = kind
 
 

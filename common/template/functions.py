@@ -54,7 +54,7 @@ def _printf(fmt: str, *values: Any) -> str:
         try:
             return f"{match[0][:-1]}{kind}" % text
         except (TypeError, ValueError):
-            raise TemplateArgumentError(f"printf: {match[0]} does not fit {value!r}") from None
+            raise TemplateArgumentError(f"printf: cannot format {value!r} with {match[0]}") from None
 
     _check_size(sum(int(match[2] or 0) + int(match[3] or 0) for match in _VERB.finditer(fmt)))
     return _VERB.sub(verb, fmt)
@@ -62,12 +62,12 @@ def _printf(fmt: str, *values: Any) -> str:
 
 def _check_size(size: int) -> None:
     if size > _MAX_ADDED_LENGTH:
-        raise TemplateArgumentError(f"a text of {size:,} characters is too long: {_MAX_ADDED_LENGTH:,} is the limit")
+        raise TemplateArgumentError(f"output of {size:,} characters exceeds the limit of {_MAX_ADDED_LENGTH:,}")
 
 
 def _equal(first: Any, *others: Any) -> bool:
     if not others:
-        raise TemplateArgumentError("eq needs two values")
+        raise TemplateArgumentError("eq requires at least two arguments")
     return any(first == other for other in others)
 
 

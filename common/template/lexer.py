@@ -67,7 +67,7 @@ def _tokenize_action(text: str, position: int, rules: Rules) -> tuple[list[Token
         match = _TOKEN.match(text, position)
         if match is None:
             rest = text[position : position + 20]
-            raise TemplateError(f"unexpected {rest!r} in an action" if rest else "an action has no closing '}}'")
+            raise TemplateError(f"unexpected {rest!r} in an action" if rest else "unclosed action: missing '}}'")
         position = match.end()
         rules.charge()
         if match.lastgroup == "space":

@@ -15,7 +15,6 @@ _CONSTANTS = {"true": True, "false": False, "nil": None}
 
 
 def parse(text: str, rules: Rules) -> tuple[Node, ...]:
-    """Parse a template. Raises TemplateError."""
     reader = _NodeParser(tokenize_template(text, rules))
     nodes, stop = reader.parse_until(())
     assert not stop
@@ -23,8 +22,6 @@ def parse(text: str, rules: Rules) -> tuple[Node, ...]:
 
 
 class _NodeParser:
-    """Parses literal text and actions, including nested blocks."""
-
     def __init__(self, parts: Iterator[tuple[str, list[Token] | None]]) -> None:
         self._parts = parts
 
@@ -41,7 +38,7 @@ class _NodeParser:
                 return tuple(nodes), tokens
             nodes.append(self._node(word, tokens))
         if stops:
-            raise TemplateError("unexpected end: an {{end}} is missing")
+            raise TemplateError("unexpected EOF: missing {{end}}")
         return tuple(nodes), []
 
     def _node(self, word: str, tokens: list[Token]) -> Node:
@@ -52,7 +49,7 @@ class _NodeParser:
         if word in ("end", "else"):
             raise TemplateError(f"unexpected {{{{{word}}}}}")
         if word in _UNSUPPORTED_ACTIONS:
-            raise TemplateError(f"{{{{{word}}}}} is not supported in formats")
+            raise TemplateError(f"{{{{{word}}}}} is not supported")
         return Output(_pipeline(tokens))
 
     def _block(self, kind: str, tokens: list[Token]) -> Block:
@@ -76,8 +73,6 @@ def _pipeline(tokens: list[Token]) -> Pipe:
 
 
 class _PipelineParser:
-    """Parses the pipeline of one action."""
-
     def __init__(self, tokens: list[Token]) -> None:
         self._tokens = [*tokens, _END]
         self._position = 0
@@ -120,7 +115,7 @@ class _PipelineParser:
     def _operand(self) -> Expression:
         token = self.next
         if token == _END:
-            raise TemplateError("an action lacks its value")
+            raise TemplateError("missing value in action")
         self._position += 1
         if token.kind in ("string", "raw", "char"):
             return Literal(unquote(token))
@@ -138,7 +133,7 @@ class _PipelineParser:
     def _parenthesis(self) -> Expression:
         inner = self.pipe()
         if not self._accept(")"):
-            raise TemplateError("a closing ')' is missing")
+            raise TemplateError("missing closing ')'")
         fields = self._fields()
         return Path(inner, fields) if fields else inner
 

@@ -24,7 +24,7 @@ class TemplateArgumentError(TemplateError):
 class Rules:
     """Holds the available functions and a budget that all templates using these rules share.
 
-    `work` is the budget in characters read or produced, and each step costs 100. With `strict`, a missing map key is an error.
+    `budget` is in characters read or produced, and each step costs 100. With `strict`, a missing map key is an error.
     """
 
     def __init__(
@@ -41,12 +41,12 @@ class Rules:
         )
         self._budget -= _STEP_COST * count + sum(sizes)
         if self._budget < 0:
-            raise TemplateError("it takes too many steps or makes too much text: loop less often")
+            raise TemplateError("the template exceeds the limit on steps and output size: use fewer iterations")
 
     def call(self, name: str, arguments: list[Any]) -> Any:
         """Call a function. Raises TemplateError if it is unknown or its arguments are invalid."""
         if name not in self.functions:
-            raise TemplateError(f'function "{name}" not defined. Known are: {", ".join(self.functions)}')
+            raise TemplateError(f'function "{name}" not defined. Available functions: {", ".join(self.functions)}')
         self.charge(*arguments)
         try:
             result = self.functions[name](*arguments)

@@ -20,7 +20,7 @@ class MissingField:
         self._known = known
 
     def error(self) -> TemplateError:
-        return TemplateError(f'map has no entry for key "{self.name}". Known are: {", ".join(self._known)}')
+        return TemplateError(f'map has no entry for key "{self.name}". Available keys: {", ".join(self._known)}')
 
 
 def lookup(value: Any, name: str) -> Any:
@@ -30,7 +30,7 @@ def lookup(value: Any, name: str) -> Any:
     if isinstance(value, Mapping):
         return value[name] if name in value else MissingField(name, value)
     if value is None:
-        raise TemplateError(f"nil pointer: no object here has the field {name}")
+        raise TemplateError(f"nil pointer evaluating field {name}")
     raise TemplateError(f"can't evaluate field {name} in a {type_name(value)}")
 
 

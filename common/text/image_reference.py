@@ -63,7 +63,7 @@ def parse_reference(text: str) -> Reference:
     """Parse a reference. Raises InvalidArgument with Docker's message, `invalid reference format`."""
     rest, at, digest = text.partition("@")
     if at and not _DIGEST.fullmatch(digest):
-        raise InvalidArgument(f"invalid reference format: {text!r} has no valid digest behind '@'")
+        raise InvalidArgument(f"invalid reference format: {text!r} has an invalid digest")
     name, tag = _split_tag(rest)
     if tag is not None and not _TAG.fullmatch(tag):
         raise InvalidArgument(f"invalid reference format: {text!r} has an invalid tag")

@@ -36,7 +36,7 @@ class RegexSet:
             matched = bool(self._regexes.Match(_bytes(text[:_MAX_LENGTH])))
         self._cpu_seconds_left -= time.thread_time() - started_at
         if self._cpu_seconds_left < 0:
-            raise InvalidArgument("the regular expressions take too long: use simpler ones")
+            raise InvalidArgument("regular expression matching timed out: use simpler expressions")
         return matched
 
 
@@ -62,7 +62,9 @@ def _compile_set(expressions: Collection[str]) -> Any:
     import re2  # imported lazily: it uses 3 MB and most daemons never need it
 
     if sum(map(len, expressions)) > _MAX_LENGTH:
-        raise InvalidArgument(f"regular expressions of more than {_MAX_LENGTH} characters: use fewer or shorter ones")
+        raise InvalidArgument(
+            f"regular expressions exceed {_MAX_LENGTH} characters in total: use fewer or shorter ones"
+        )
     regex_set = re2.Set.SearchSet(_options())
     for text in expressions:
         with suppress(re2.error):

@@ -48,7 +48,7 @@ class Middleware(NamedTuple):
 
 
 class RouteCandidate(NamedTuple):
-    """Holds a route produced by one router. `onward` means that the router only redirects to HTTPS."""
+    """Holds a route produced by one router. `redirect_only` means that the router only redirects to HTTPS."""
 
     address: WebRoute
     priority: int
@@ -94,7 +94,7 @@ class _Translator:
         }
         prefixes = (*(f"{_HTTP}{kind}." for kind in self._sections), *_IGNORED_LABELS)
         self._notes = [
-            f"label {name} is not understood" for name in sorted(labels) if not name.lower().startswith(prefixes)
+            f"label {name} is not supported" for name in sorted(labels) if not name.lower().startswith(prefixes)
         ]
         self._used: dict[str, LabelFields] = {}  # by label prefix
         self._restrictions: list[Restriction] = []
@@ -112,7 +112,7 @@ class _Translator:
             if route.maintenance
         ]
         unread = (f"label {label}.{name}".rstrip(".") for label, fields in self._used.items() for name in fields.unread)
-        return TraefikRoutes(routes, (*self._notes, *(f"{label} is not understood" for label in unread)))
+        return TraefikRoutes(routes, (*self._notes, *(f"{label} is not supported" for label in unread)))
 
     def _translate_router(self, name: str) -> list[RouteCandidate]:
         """Return a router's routes, or none if it has an unsupported setting that may protect the service."""
@@ -135,7 +135,7 @@ class _Translator:
             if self._may_restrict_access(router):
                 self._restrictions += _find_restrictions(router)
             self._used = used
-            self._notes.append(f"{_HTTP}{_ROUTERS}.{name} gives no web address: {error}")
+            self._notes.append(f"{_HTTP}{_ROUTERS}.{name} is skipped: {error}")
             return []
 
     def _may_restrict_access(self, router: LabelFields) -> bool:
@@ -171,15 +171,15 @@ class _Translator:
         services = self._sections[_SERVICES]
         name, _, provider = router.get_str("service").lower().partition("@")
         if (provider and provider not in _LABEL_PROVIDERS) or (name and services and name not in services):
-            raise ValueError(f"service {router.get_str('service')} is none of these labels")
+            raise ValueError(f"service {router.get_str('service')} is not defined in these labels")
         if not name and len(services) > 1:
-            raise ValueError(f"there are several services: it has to name one of {', '.join(services)}")
+            raise ValueError(f"several services are defined, so the router must name one of {', '.join(services)}")
         if not services:
             return WebRoute()
         service = self._fields(_SERVICES, name or next(iter(services)))
         protocol = service.get_str("loadbalancer.server.scheme").lower()
         if protocol not in _PROTOCOLS:
-            raise ValueError(f"its tasks speak {protocol}")
+            raise ValueError(f"backend scheme {protocol} is not supported")
         if service.get_str("loadbalancer.passhostheader").lower() not in ("", "true"):
             service.mark_unsupported("loadbalancer.passhostheader")
         sticky = service.is_enabled("loadbalancer.sticky")
@@ -193,7 +193,7 @@ class _Translator:
                 yield Middleware(REDIRECT, name, LabelFields({"scheme": "https"}))
                 continue
             if name not in self._sections[_MIDDLEWARES] or (provider and provider not in _LABEL_PROVIDERS) or not depth:
-                raise ValueError(f"middleware {reference} is not in the labels of this service")
+                raise ValueError(f"middleware {reference} is not defined in this service's labels")
             labels = self._sections[_MIDDLEWARES][name]
             for kind in dict.fromkeys(label.partition(".")[0].lower() for label in labels):
                 label = f"{_HTTP}{_MIDDLEWARES}.{name}.{kind}"
@@ -216,7 +216,7 @@ class _Translator:
             serving = [c for c in group if not c.onward] or group
             route = max(serving, key=lambda c: (c.address.tls != TLS_OFF, c.priority)).address
             if any(getattr(c.address, name) != getattr(route, name) for c in serving for name in _ACCESS_FIELDS):
-                self._notes.append(f"{host_path} is no web address: its routers let different people in")
+                self._notes.append(f"{host_path} is not routed because its routers have different access rules")
                 self._restrictions.append(Restriction(HostPath(route.host, route.path, exact=True), 0, frozenset()))
                 continue
             if any(restriction.overrides(c) for restriction in self._restrictions for c in serving):
@@ -277,9 +277,11 @@ def _tls_mode(router: LabelFields) -> str:
     for name in ("tls.certresolver", "tls.domains", "rulesyntax"):
         router.get_str(name), router.get_nested(name)
     if _has_tls_options(router):
-        raise ValueError(f"tls.options {router.get_str('tls.options')} may ask clients for certificates")
+        raise ValueError(
+            f"tls.options {router.get_str('tls.options')} is not supported and may require client certificates"
+        )
     if unknown := next((name for name in names if not _PUBLIC_ENTRY_POINT.fullmatch(name)), ""):
-        raise ValueError(f"entry point {unknown} may be for few people only: known are web, websecure, http and https")
+        raise ValueError(f"entry point {unknown} may be private: use web, websecure, http or https")
     secure = [name for name in names if _TLS_ENTRY_POINT.search(name)]
     if router.is_enabled("tls") or secure == names:
         return TLS_HTTPS
@@ -302,4 +304,4 @@ def _has_kind(kind: str, label: str) -> bool:
 
 def _is_disabled(fields: LabelFields) -> bool:
     """Return whether a middleware is disabled, as in compress=false."""
-    return parse_bool_field("it", fields.get_str("") or "true") is False
+    return parse_bool_field("the middleware", fields.get_str("") or "true") is False

@@ -57,14 +57,16 @@ _REDUNDANT_OPTIONS = (
 def apply_middleware(kind: str, fields: LabelFields, route: WebRoute) -> WebRoute:
     """Return the route with a middleware applied. Raises ValueError if a route cannot express it."""
     if kind not in _HANDLERS:
-        raise ValueError("x-shoal.web has `login` for that" if kind == "forwardauth" else "it is not understood")
+        raise ValueError(
+            "not supported: use `login` in x-shoal.web instead" if kind == "forwardauth" else "not supported"
+        )
     return _HANDLERS[kind](fields, route)
 
 
 def _redirect_scheme(fields: LabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("permanent"), fields.get_str("port")
     if fields.get_str("scheme").lower() != "https":
-        raise ValueError("only redirects to https are understood")
+        raise ValueError("only redirects to https are supported")
     return replace(route, tls=TLS_HTTPS)
 
 
@@ -94,14 +96,14 @@ def _strip_prefix(fields: LabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("forceslash")
     prefixes = [prefix.rstrip("/") for prefix in fields.get_list("prefixes")]
     if not route.path or route.path not in prefixes:
-        raise ValueError(f"{', '.join(prefixes)} is not the path of {route.host_path}")
+        raise ValueError(f"prefixes {', '.join(prefixes)} do not match the path of {route.host_path}")
     return replace(route, strip=True)
 
 
 def _basic_auth(fields: LabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("realm")
     if fields.get_str("usersfile") or not (users := fields.get_list("users")):
-        raise ValueError("its users have to be in basicauth.users")
+        raise ValueError("users must be listed in basicauth.users")
     return replace(route, users=[*route.users, *users])
 
 
@@ -128,7 +130,7 @@ def _compress(fields: LabelFields, route: WebRoute) -> WebRoute:
 def _ip_allowlist(fields: LabelFields, route: WebRoute) -> WebRoute:
     networks = fields.get_list("sourcerange")
     if route.allow or not networks:
-        raise ValueError("one list of networks is needed")
+        raise ValueError("exactly one non-empty sourcerange is required per router")
     return replace(route, allow=[str(ip_network(network, strict=False)) for network in networks])
 
 

@@ -67,7 +67,7 @@ class _RuleParser:
     def parse(self) -> list[Conjunction]:
         alternatives = self._parse_or()
         if self._tokens:
-            raise ValueError(f"{self._tokens[0]!r} is not expected there")
+            raise ValueError(f"unexpected {self._tokens[0]!r} in the rule")
         return alternatives
 
     def _parse_or(self) -> list[Conjunction]:
@@ -81,7 +81,7 @@ class _RuleParser:
         while self._accept("&&"):
             right = self._parse_term()
             if len(left) * len(right) > _MAX_COMBINATIONS:
-                raise ValueError(f"it has more than {_MAX_COMBINATIONS} combinations")
+                raise ValueError(f"the rule has more than {_MAX_COMBINATIONS} combinations")
             left = [(*a, *b) for a in left for b in right]
         return left
 
@@ -95,7 +95,7 @@ class _RuleParser:
             return alternatives
         name = self._next()
         if not name.isalnum():
-            raise ValueError(f"{name!r} is not understood")
+            raise ValueError(f"{name!r} is not supported in the rule")
         self._expect("(")
         values = [self._next()]
         while self._accept(","):
@@ -105,7 +105,7 @@ class _RuleParser:
 
     def _next(self) -> str:
         if not self._tokens:
-            raise ValueError("it ends too early")
+            raise ValueError("unexpected end of the rule")
         return self._tokens.pop(0)
 
     def _accept(self, token: str) -> bool:
@@ -116,7 +116,7 @@ class _RuleParser:
 
     def _expect(self, token: str) -> None:
         if not self._accept(token):
-            raise ValueError(f"{token!r} is missing")
+            raise ValueError(f"missing {token!r} in the rule")
 
 
 def _tokenize(rule: str) -> Iterator[str]:
@@ -124,7 +124,7 @@ def _tokenize(rule: str) -> Iterator[str]:
     while offset < len(rule):
         match = _TOKENS.match(rule, offset)
         if match is None:
-            raise ValueError(f"{rule[offset:]!r} is not understood")
+            raise ValueError(f"invalid rule syntax at {rule[offset:]!r}")
         yield match[1]
         offset = match.end()
 
@@ -133,10 +133,10 @@ def _resolve_conjunction(matchers: Conjunction) -> Iterator[HostPath]:
     """Yield the host and path that satisfy all matchers, or nothing if they contradict each other."""
     for matcher in matchers:
         if not _is_supported(matcher):
-            raise ValueError(f"{matcher} is not understood")
+            raise ValueError(f"{matcher} is not supported")
     hosts = {matcher.value.lower() for matcher in matchers if matcher.name.lower() == "host"}
     if not hosts:
-        raise ValueError("it names no host")
+        raise ValueError("the rule has no Host matcher")
     prefixes = [_strip_trailing_slash(matcher.value) for matcher in matchers if matcher.name.lower() == "pathprefix"]
     paths = {_strip_trailing_slash(matcher.value) for matcher in matchers if matcher.name.lower() == "path"}
     longest = max((*prefixes, *paths), key=len, default="")

@@ -21,8 +21,8 @@ SIGN_IN_PATH = "/shoal/v1/sign-in"  # GET: the OIDC provider, if any (common/pro
 SESSION_PATH = f"{PREFIX}/session"  # GET: current user; POST: exchange a token for a session token; DELETE: sign out
 DIST_DIR = Path(__file__).parents[2] / "dashboard" / "dist"  # in a checkout and when installed
 NOT_BUILT_MESSAGE = (
-    "the dashboard's page is not in this installation: it is built with Node.js. In a checkout, run `make dashboard`; "
-    "or install Shoal from a release, which has the page. All other commands work without it"
+    "the dashboard is not built in this installation: run `make dashboard` in a source checkout (requires "
+    "Node.js), or install Shoal from a release"
 )
 SECURITY_HEADERS = {
     # A foreign script could read the page's token. Inline styles are allowed because terminals set colors and sizes with them.
@@ -68,7 +68,7 @@ def static_file_response(files: Mapping[str, bytes], name: str) -> web.Response:
     """Serve one of `files`, or the index page if `name` is empty. Raises NotFound."""
     name = name or _INDEX_FILE
     if name not in files:
-        raise NotFound(f"the dashboard has no file {name}")
+        raise NotFound(f"dashboard file {name} not found")
     content_type = mimetypes.guess_type(name)[0] or "application/octet-stream"
     response = web.Response(body=files[name], content_type=content_type)
     response.headers["Cache-Control"] = (

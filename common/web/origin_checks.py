@@ -19,14 +19,14 @@ def check_origin(headers: Mapping[str, str]) -> None:
     origin, host = headers.get("Origin"), headers.get("Host", "")
     foreign = origin is not None and urlsplit(origin).netloc.lower() != host.lower()
     if foreign or headers.get("Sec-Fetch-Site") in _CROSS_ORIGIN_SITES:
-        raise Forbidden(f"requests from web pages of other sites are refused (Origin: {origin or 'not given'})")
+        raise Forbidden(f"cross-origin requests are not allowed (Origin: {origin or 'not set'})")
 
 
 def check_host(headers: Mapping[str, str]) -> None:
     """Raise Forbidden if the Host header is not a loopback name, which indicates DNS rebinding."""
     host = headers.get("Host")
     if host is not None and not is_loopback(host):
-        raise Forbidden(f"{host!r} is not an address of this machine's loopback: use localhost, 127.0.0.1 or [::1]")
+        raise Forbidden(f"host {host!r} is not a loopback address: use localhost, 127.0.0.1 or [::1]")
 
 
 @web.middleware

@@ -71,7 +71,9 @@ def traefik_routes(spec: ServiceSpec) -> TraefikRoutes:
     labels = {**(container.labels if container else {}), **spec.labels}
     routes = translate_labels(frozenset((name, text) for name, text in labels.items() if is_traefik_label(name)))
     if routes.addresses and spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr":
-        return TraefikRoutes(notes=("with endpoint mode dnsrr no node leads to the service: it has no web address",))
+        return TraefikRoutes(
+            notes=("Traefik labels are ignored because routes are not supported with endpoint mode dnsrr",)
+        )
     return routes
 
 
@@ -107,7 +109,6 @@ def is_private_hostname(host: str) -> bool:
 
 
 def needs_acme_certificate(route: WebRoute) -> bool:
-    """Return whether the route needs a certificate from the cluster's ACME CA."""
     return route.tls in ("", "both") and not route.certificate and not is_private_hostname(route.host)
 
 

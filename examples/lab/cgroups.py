@@ -71,7 +71,7 @@ class LabCgroup:
         """Freeze all processes and wait until they have stopped."""
         file, word = ("cgroup.freeze", "1") if self.hierarchies.version == 2 else ("freezer.state", "FROZEN")
         (self.cgroup.controller_dir("freezer") / file).write_text(word)
-        wait_for_condition(self.is_frozen, f"everything in {self.path} is frozen")
+        wait_for_condition(self.is_frozen, f"cgroup {self.path} is frozen")
 
     def is_frozen(self) -> bool:
         if self.hierarchies.version == 2:
@@ -90,9 +90,7 @@ class LabCgroup:
 
     def remove(self) -> None:
         """Remove the cgroup and its descendants once their processes have exited."""
-        wait_for_condition(
-            self.cgroup.remove, f"the processes of {self.path} are gone, so that its cgroup can be removed", timeout=10
-        )
+        wait_for_condition(self.cgroup.remove, f"cgroup {self.path} is empty and can be removed", timeout=10)
 
 
 def _walk_bottom_up(top: Path) -> Iterator[Path]:

@@ -22,7 +22,7 @@ def install(root: Path) -> str:
     """Compile the library into a host and return the environment setting that loads it. Requires tcc. Raises LabError."""
     number = _CLOCK_GETTIME.get(platform.machine())
     if number is None:
-        raise LabError(f"hosts cannot have clocks of their own on {platform.machine()}")
+        raise LabError(f"per-host clocks are not supported on {platform.machine()}")
     run("tcc", "-shared", "-nostdlib", f"-DNUMBER={number}", "-o", str(root / LIBRARY_PATH), str(_SOURCE))
     return f"LD_PRELOAD=/{LIBRARY_PATH}"
 

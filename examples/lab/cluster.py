@@ -17,7 +17,7 @@ from examples.lab.processes import wait_for_condition
 
 PORT = 2377
 MANAGER_TIMEOUT = 5.0  # seconds before an unresponsive manager is skipped
-_TASK_FORMAT = "{{.Name}} on {{.Node}}, wanted {{.DesiredState}}: {{.CurrentState}} {{.Error}}"
+_TASK_FORMAT = "{{.Name}} on {{.Node}}, desired {{.DesiredState}}: {{.CurrentState}} {{.Error}}"
 
 
 class Machine(Protocol):
@@ -74,7 +74,7 @@ class Cluster(Generic[M]):
         """Initialize a cluster on the first manager and join all other hosts to it."""
         first = self.managers[0]
         for machine in self.machines:
-            self.until(lambda at=machine: self.manages(at), f"the manager on {machine.name} answers")  # type: ignore[misc]
+            self.until(lambda at=machine: self.manages(at), f"the manager on {machine.name} responds")  # type: ignore[misc]
         first.docker("swarm", "init", "--advertise-addr", first.ip)
         for is_manager in (True, False):
             joining = [
@@ -109,7 +109,7 @@ class Cluster(Generic[M]):
                     return question(machine)
                 except LabError as error:
                     reasons.append(f"{machine.name}: {error}")
-        raise LabError("no manager answers\n" + "\n".join(reasons))
+        raise LabError("no manager responded\n" + "\n".join(reasons))
 
     def speaker(self) -> M:
         """Return the first manager that responds. Raises LabError."""
@@ -128,7 +128,7 @@ class Cluster(Generic[M]):
         for machine in self.machines:
             if machine.name == host:
                 return machine
-        raise LabError("the cluster has no leader" if not host else f"the cluster's node {host} is no host of the lab")
+        raise LabError("the cluster has no leader" if not host else f"cluster node {host} is not a host of this lab")
 
     def tasks(self, service: str) -> list[Task]:
         """Return all of a service's tasks, including finished ones."""
@@ -184,7 +184,7 @@ class Cluster(Generic[M]):
             good = [task for task in wanted if task.state == "Running" and task.host not in names]
             return len(wanted) == len(good) == count
 
-        return self.until(is_running, f"{count} tasks of {service} run", timeout=timeout)
+        return self.until(is_running, f"{count} tasks of {service} are running", timeout=timeout)
 
     def picture(self) -> str:
         """Return a manager's view of nodes, services and tasks, for diagnosing a timeout."""

@@ -71,7 +71,6 @@ class DelayQueue:
         return out
 
     def next_due_time(self) -> float | None:
-        """Return when the next frame is due, or None if the queue is empty."""
         return self._queue[0].due if self._queue else None
 
 
@@ -86,8 +85,6 @@ def _load_faults(folder: Folder) -> Faults:
 
 
 class _FrameSender:
-    """Sends frames out of the bridge ports."""
-
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
         self._socket.setblocking(False)

@@ -81,7 +81,7 @@ class Host:
     def _require_init(self) -> Process:
         process = self.init
         if process is None:
-            raise LabError(f"{self.name} is off: `lab start {self.name}` boots it")
+            raise LabError(f"{self.name} is off: run `lab start {self.name}` to boot it")
         return process
 
     # Running commands
@@ -155,11 +155,11 @@ class Host:
             return time.monotonic() - missed_since > _EXIT_GRACE_PERIOD
 
         try:
-            wait_for_condition(is_up_or_exited, f"{self.name} answers", timeout=timeout)
+            wait_for_condition(is_up_or_exited, f"{self.name} responds", timeout=timeout)
         except LabError as error:
-            raise LabError(f"{error}; the end of its log:\n{self.tail()}") from None
+            raise LabError(f"{error}; last log lines:\n{self.tail()}") from None
         if not answers:
-            raise LabError(f"shoald has ended on {self.name}; the end of its log:\n{self.tail()}")
+            raise LabError(f"shoald exited on {self.name}; last log lines:\n{self.tail()}")
 
     def start(self) -> None:
         """Boot the host and start shoald as needed, and wait until it responds."""
@@ -170,12 +170,12 @@ class Host:
         """Stop shoald gracefully with SIGTERM. Containers keep running."""
         process = self.shoald
         if self.state() == "frozen":
-            raise LabError(f"{self.name} is frozen: `lab thaw {self.name}` first")
+            raise LabError(f"{self.name} is frozen: run `lab thaw {self.name}` first")
         if process is not None:
             process.send_signal(signal.SIGTERM)
             wait_for_condition(
                 lambda: self.shoald is None and self.manager is None,
-                f"shoald has ended on {self.name}",
+                f"shoald has exited on {self.name}",
                 timeout=timeout,
             )
 
@@ -187,14 +187,16 @@ class Host:
             process.send_signal(signal.SIGKILL)
             self.group.thaw_all()
             wait_for_condition(
-                lambda: not process.is_alive() and not self.group.pids(), f"nothing of {self.name} is left", timeout=10
+                lambda: not process.is_alive() and not self.group.pids(),
+                f"all processes of {self.name} have exited",
+                timeout=10,
             )
 
     def kill_daemon(self, part: ProcessScope = "shoald") -> None:
         """Send SIGKILL to shoald, or only to its manager child."""
         process = self._require_process(part)
         process.send_signal(signal.SIGKILL)
-        wait_for_condition(lambda: not process.is_alive(), f"{part} of {self.name} has ended", timeout=10)
+        wait_for_condition(lambda: not process.is_alive(), f"{part} on {self.name} has exited", timeout=10)
 
     def freeze(self, part: ProcessScope = "all") -> None:
         """Freeze the whole host, including containers, or stop one daemon with SIGSTOP."""
@@ -204,7 +206,7 @@ class Host:
         else:
             process = self._require_process(part)
             process.send_signal(signal.SIGSTOP)
-            wait_for_condition(process.is_stopped, f"{part} of {self.name} stands still", timeout=10)
+            wait_for_condition(process.is_stopped, f"{part} on {self.name} is paused", timeout=10)
 
     def thaw(self) -> None:
         """Resume whatever was frozen or stopped."""
@@ -217,7 +219,7 @@ class Host:
     def _require_process(self, part: ProcessScope) -> Process:
         process = self.manager if part == "manager" else self.shoald
         if process is None:
-            raise LabError(f"no {part} runs on {self.name}: it is {self.state()}")
+            raise LabError(f"{part} is not running on {self.name} (host state: {self.state()})")
         return process
 
     # Clock, disk and log

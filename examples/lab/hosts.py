@@ -45,10 +45,10 @@ class Lab:
     def up(cls, folder: Folder, blueprint: Blueprint, *, start: bool = True) -> Self:
         """Create the lab and boot its hosts; with `start`, also start shoald. Raises LabError after cleaning up."""
         if os.geteuid() != 0:
-            raise LabError("the lab needs root: it makes namespaces, mounts and network interfaces")
+            raise LabError("the lab must run as root to create namespaces, mounts and network interfaces")
         if folder.blueprint.exists():
             raise LabError(
-                f"there is a lab in {folder.path} already: `lab down` takes it away, `--name` makes another beside it"
+                f"a lab already exists in {folder.path}: remove it with `lab down`, or use `--name` to create another"
             )
         lab = cls(folder, blueprint)
         folder.path.mkdir(parents=True, exist_ok=True)
@@ -71,7 +71,7 @@ class Lab:
             host.group.thaw_all()
         whole = LabCgroup(self.folder.group)
         wait_for_condition(
-            lambda: self.rack.process is None and not whole.pids(), "nothing of the lab is left", timeout=20
+            lambda: self.rack.process is None and not whole.pids(), "all processes of the lab have exited", timeout=20
         )
         whole.remove()
         for host in self.hosts:
@@ -121,7 +121,7 @@ class Lab:
     def drop(self, group: str, other: str, percent: float, *, one_way: bool = False) -> None:
         """Drop this percentage of packets at random."""
         if not 0 <= percent <= 100:
-            raise LabError(f"a loss is 0 to 100 percent, not {percent:g}")
+            raise LabError(f"invalid packet loss {percent:g}: must be between 0 and 100 percent")
         self._update_faults(lambda faults, links: faults.set(links, drop=percent), group, other, one_way)
 
     def slow(self, group: str, other: str, rate: int, *, one_way: bool = False) -> None:
@@ -137,7 +137,6 @@ class Lab:
         self._update_faults(lambda faults, links: faults.heal(links), group, other, one_way)
 
     def faults(self) -> Faults:
-        """Return the current network faults."""
         return self.wires.faults()
 
     def _update_faults(

@@ -47,7 +47,7 @@ class Blueprint(msgspec.Struct, frozen=True, kw_only=True):
         """Return all hosts, managers first. Raises LabError if there are too many."""
         for role, count in (("managers", self.managers), ("workers", self.workers)):
             if not 0 <= count <= _MAX_HOSTS_PER_ROLE:
-                raise LabError(f"a lab has 0 to {_MAX_HOSTS_PER_ROLE} {role}, not {count}")
+                raise LabError(f"invalid number of {role} {count}: must be between 0 and {_MAX_HOSTS_PER_ROLE}")
         managers = [HostAddress(f"manager{n}", n, 10 + n) for n in range(1, self.managers + 1)]
         return managers + [HostAddress(f"worker{n}", self.managers + n, 100 + n) for n in range(1, self.workers + 1)]
 
@@ -87,7 +87,9 @@ class Folder:
     def named(cls, name: str, parent: Path = DEFAULT_FOLDER) -> Folder:
         """Return the directory of the lab with this name. Raises LabError for an invalid name."""
         if not re.fullmatch(r"[a-z0-9][a-z0-9-]{0,30}", name):
-            raise LabError(f"a lab's name is made of lower-case letters, digits and dashes, not {name!r}")
+            raise LabError(
+                f"invalid lab name {name!r}: use up to 31 lowercase letters, digits and dashes, starting with a letter or digit"
+            )
         return cls(parent.absolute() / name)
 
     @property
@@ -136,4 +138,4 @@ class Folder:
         try:
             return msgspec.json.decode(self.blueprint.read_bytes(), type=Blueprint)
         except FileNotFoundError:
-            raise LabError(f"there is no lab in {self.path}: `lab up` makes one") from None
+            raise LabError(f"no lab found in {self.path}: run `lab up` to create one") from None

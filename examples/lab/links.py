@@ -146,7 +146,7 @@ def links_between(
     if not one_way:
         links |= {Link(link.target, link.source) for link in links}
     if not links:
-        raise LabError(f"there is no link between {group} and {other}")
+        raise LabError(f"no links between {group} and {other}")
     return sorted(links)
 
 
@@ -162,7 +162,7 @@ def expand_group(hosts: Sequence[HostAddress], group: str) -> list[str]:
         elif word in names:
             found.append(word)
         else:
-            raise LabError(f"there is no host {word!r} in this lab: it has {', '.join(names)}")
+            raise LabError(f"unknown host {word!r}: this lab has {', '.join(names)}")
     return list(dict.fromkeys(found))
 
 
@@ -175,7 +175,7 @@ def parse_rate(text: str) -> int:
     except ValueError:
         rate = 0
     if rate < 8:
-        raise LabError(f"a rate looks like 500kbit, 10mbit or 1gbit, not {text!r}")
+        raise LabError(f"invalid rate {text!r}: use a value such as 500kbit, 10mbit or 1gbit")
     return rate
 
 
@@ -187,5 +187,5 @@ def parse_delay(text: str) -> float:
     except ValueError:
         delay = -1.0
     if not 0 <= delay <= 60_000:
-        raise LabError(f"a delay looks like 30ms or 1.5s, not {text!r}; at most 60 seconds")
+        raise LabError(f"invalid delay {text!r}: use a value such as 30ms or 1.5s, up to 60s")
     return delay

@@ -49,7 +49,6 @@ class Process(msgspec.Struct, frozen=True):
         return Process.from_pid(self.pid) == self
 
     def is_stopped(self) -> bool:
-        """Return whether the process is stopped by SIGSTOP."""
         try:
             return "\nState:\tT" in Path(f"/proc/{self.pid}/status").read_text()
         except OSError:
@@ -77,10 +76,10 @@ def run(*command: str, stdin: str | None = None, timeout: float = 120) -> str:
     try:
         done = subprocess.run(command, capture_output=True, text=True, input=stdin, timeout=timeout, check=False)
     except subprocess.TimeoutExpired:
-        raise LabError(f"gave up after {timeout:.0f} s: {' '.join(command)}") from None
+        raise LabError(f"command timed out after {timeout:.0f}s: {' '.join(command)}") from None
     if done.returncode:
         said = (done.stderr or done.stdout).strip()
-        raise LabError(f"this failed with exit code {done.returncode}: {' '.join(command)}\n{said}")
+        raise LabError(f"command failed with exit code {done.returncode}: {' '.join(command)}\n{said}")
     return done.stdout
 
 
@@ -91,7 +90,7 @@ def wait_for_condition(
     began = asked = time.monotonic()
     while not condition():
         if (passed := time.monotonic() - began) > timeout * load_factor():
-            raise LabError(f"not so after {passed:.0f} s: {what}")
+            raise LabError(f"timed out after {passed:.0f}s waiting until {what}")
         sleep_between_polls(asked, every)
         asked = time.monotonic()
 

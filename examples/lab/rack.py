@@ -31,11 +31,11 @@ def spawn_detached(command: list[str], output: Path) -> Process:
         return words if code or words[-1:] == ["failed"] or words[-2:-1] == ["ready"] else []
 
     with contextlib.suppress(LabError):
-        wait_for_condition(final_output, "it is ready", timeout=10, every=0.005)
+        wait_for_condition(final_output, "the process is ready", timeout=10, every=0.005)
     words = final_output()
     process = Process.from_pid(int(words[-1])) if words[-2:-1] == ["ready"] else None
     if process is None:
-        raise LabError(f"it did not start:\n{output.read_text()}".rstrip())
+        raise LabError(f"process failed to start:\n{output.read_text()}".rstrip())
     return process
 
 
@@ -76,7 +76,7 @@ class Rack:
         """Return the rack's init process. Raises LabError if it has died."""
         process = self.process
         if process is None:
-            raise LabError(f"the lab in {self.folder.path} has died: `lab down` clears it away")
+            raise LabError(f"the lab in {self.folder.path} is no longer running: run `lab down` to remove it")
         return process
 
     def run(self, *command: str, stdin: str | None = None) -> str:

@@ -54,25 +54,25 @@ class Scenario(Generic[B]):
         print_heading(f"Deploy {self.replicas} replicas")
         self.show_nodes()
         self.cluster.ask(*_CREATE_ARGS, "--name", SERVICE, "--replicas", str(self.replicas), IMAGE)
-        self.record_timing("service create → all replicas run", self.cluster.until_running(SERVICE, self.replicas))
+        self.record_timing("service create → all replicas running", self.cluster.until_running(SERVICE, self.replicas))
         self.show_tasks()
 
     def kill_the_leader(self) -> B:
         leader = self.cluster.leader()
-        print_heading(f"Cut the power of the leader, {leader.name}")
+        print_heading(f"Power off the leader, {leader.name}")
         leader.kill()
         started = time.monotonic()
         wait_for_condition(
             lambda: self._try_create_service(leader),
-            "another manager acknowledges a service",
+            "another manager accepts a new service",
             timeout=30 * self.cluster.pace,
             every=0.02,
         )
-        self.record_timing("leader dead → next service create acknowledged", time.monotonic() - started)
+        self.record_timing("leader killed → next service create acknowledged", time.monotonic() - started)
         self.cluster.until_running(SECOND_SERVICE, 1, without=[leader])
-        print(f"{self.cluster.leader().name} leads now, and the new service runs")
+        print(f"{self.cluster.leader().name} is the new leader, and the new service is running")
         self.cluster.until_running(SERVICE, self.replicas, without=[leader])
-        self.record_timing("leader dead → its tasks run elsewhere", time.monotonic() - started)
+        self.record_timing("leader killed → its tasks running on other nodes", time.monotonic() - started)
         self.show_tasks()
         return leader
 
@@ -88,12 +88,12 @@ class Scenario(Generic[B]):
         busy = Counter(task.host for task in self.cluster.running(SERVICE))
         workers = [machine for machine in self.cluster.machines if not machine.is_manager]
         if not workers:
-            raise LabError("there is no worker in this lab that could be killed")
+            raise LabError("the scenario requires at least one worker")
         victim = max(workers, key=lambda machine: busy[machine.name])
-        print_heading(f"Cut the power of {victim.name}, which runs {busy[victim.name]} of the tasks")
+        print_heading(f"Power off {victim.name}, which runs {busy[victim.name]} of the tasks")
         victim.kill()
         seconds = self.cluster.until_running(SERVICE, self.replicas, without=[*dead, victim])
-        self.record_timing("worker dead → its tasks run elsewhere", seconds)
+        self.record_timing("worker killed → its tasks running on other nodes", seconds)
         self.show_nodes()
         self.show_tasks()
         return victim
@@ -105,7 +105,7 @@ class Scenario(Generic[B]):
             machine.start()
         self.cluster.until_ready(timeout=60)
         self.cluster.until_running(SERVICE, self.replicas)
-        self.record_timing("switched on → all nodes are ready again, the service is whole", time.monotonic() - started)
+        self.record_timing("power on → all nodes ready and all replicas running", time.monotonic() - started)
         self.show_nodes()
 
     def remove_services(self) -> None:

@@ -43,7 +43,7 @@ class VagrantHost:
 
     def start(self) -> None:
         _vagrant("up", "--no-provision", self.name)
-        wait_for_condition(self._is_responding, f"shoald answers on {self.name}", timeout=_BOOT_TIMEOUT, every=1.0)
+        wait_for_condition(self._is_responding, f"shoald responds on {self.name}", timeout=_BOOT_TIMEOUT, every=1.0)
 
     def _is_responding(self) -> bool:
         try:
@@ -66,12 +66,12 @@ def parse_running_machines(status: str) -> list[str]:
 def main(arguments: Sequence[str]) -> int:
     """Form the cluster if the machines are not one yet, and run the scenario."""
     if arguments:
-        print(f"usage: vagrant-scenario (it takes no arguments, not {arguments[0]!r})", file=sys.stderr)
+        print(f"usage: vagrant-scenario (unexpected argument {arguments[0]!r})", file=sys.stderr)
         return 2
     try:
         hosts = [VagrantHost(name) for name in parse_running_machines(_vagrant("status", "--machine-readable"))]
         if not hosts:
-            raise LabError("no machine runs: `vagrant up` in examples/lab starts them")
+            raise LabError("no machines are running: run `vagrant up` in examples/lab")
         _SSH_CONFIG.write_text(_vagrant("ssh-config", *(host.name for host in hosts)))
         cluster = Cluster(hosts)
         if len(cluster.nodes()) == 1:

@@ -31,7 +31,7 @@ class AuditApi(Endpoints):
     async def read(self, request: web.Request) -> web.StreamResponse:
         """Stream the audit log. `since` and `until` work as in GET /events: `since` is needed to get past records."""
         if caller.current().role != caller.ADMIN:
-            raise Forbidden("the audit is for administrators")
+            raise Forbidden("reading the audit log requires the admin role")
         filters = Filters.parse(request.query.get("filters"), _FILTERS)
         since, until = (
             parse_timestamp_ns(text) if (text := request.query.get(name)) else None for name in ("since", "until")

@@ -59,12 +59,10 @@ class BackupTargetsApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             if find_backup_target(view, target.name):
-                raise Conflict(
-                    f"a target named {target.name} is there already: remove it first, or choose another name"
-                )
+                raise Conflict(f"backup target {target.name} already exists: remove it first or choose another name")
             if view.count(BackupTarget) >= MAX_BACKUP_TARGETS:
-                raise Conflict(f"there are {MAX_BACKUP_TARGETS} targets already, and no more are possible: remove one")
-            check_managers_support(view, FIELD, "targets of backups")
+                raise Conflict(f"the limit of {MAX_BACKUP_TARGETS} backup targets has been reached: remove one first")
+            check_managers_support(view, FIELD, "backup targets")
             return [Put(stored)], None
 
         return await self._commit_and_respond(build, 201)
@@ -74,10 +72,12 @@ class BackupTargetsApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             if (target := find_backup_target(view, name)) is None:
-                raise NotFound(f"no target is named {name!r}: `shoal volume target ls` shows all", ("target", name))
+                raise NotFound(
+                    f"backup target {name!r} not found: list targets with `shoal volume target ls`", ("target", name)
+                )
             if volumes := [placement.spec.name for placement in volumes_using_target(view, name)]:
                 raise Conflict(
-                    f"volumes are saved to target {name} by a plan ({', '.join(volumes[:5])}): change that first"
+                    f"backup target {name} is in use by volumes ({', '.join(volumes[:5])}): change their backup schedules first"
                 )
             return [Delete(target)], None
 
@@ -125,10 +125,13 @@ def check_restore_destination(view: View, name: str, node_id: str) -> None:
     if placement and placement.node_id != node_id and is_node_ready(view, placement.node_id):
         primary = describe_nodes(view, (placement.node_id,))
         raise Conflict(
-            f"volume {name} is at home on {primary}: restore it there, or choose another name by --to", ("volume", name)
+            f"the primary of volume {name} is {primary}: restore it on that node, or choose another name with --to",
+            ("volume", name),
         )
     if node and node.status.state != "ready":
-        raise Conflict(f"node {node_name(node)} is {node.status.state}: choose another one by --on", ("node", node_id))
+        raise Conflict(
+            f"node {node_name(node)} is {node.status.state}: choose another node with --on", ("node", node_id)
+        )
 
 
 def find_volume_node(view: View, request: BackupSiteRequest, local_id: str) -> Node | None:
@@ -145,6 +148,7 @@ def find_volume_node(view: View, request: BackupSiteRequest, local_id: str) -> N
     if len(nodes) > 1 and request.strict:
         names = ", ".join(sorted(map(node_name, nodes)))
         raise Conflict(
-            f"several nodes have a volume {request.volume}: choose one by --on: {names}", ("volume", request.volume)
+            f"volume {request.volume} exists on multiple nodes ({names}): choose one with --on",
+            ("volume", request.volume),
         )
     return nodes[0]

@@ -20,7 +20,7 @@ from manager.store.base import Change, Put, View
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/balance"
-MAX_LISTED_MOVES = 100  # moves listed in a preview
+MAX_LISTED_MOVES = 100
 
 
 class RebalanceRequest(Spec, frozen=True, kw_only=True):

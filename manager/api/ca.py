@@ -67,7 +67,9 @@ class NodeCertificateApi(Endpoints):
         cluster = await self._latest_cluster()
         role = role_for_token(body.token, build_join_tokens(cluster, self._context.vault))
         if role is None:
-            raise Forbidden("A valid join token is necessary to join this cluster: `swarm join-token` shows it")
+            raise Forbidden(
+                "A valid join token is necessary to join this cluster: run `shoal swarm join-token` on a manager"
+            )
         if body.availability not in ("active", "pause", "drain"):
             raise InvalidArgument(f"invalid Availability: {body.availability!r}: use active, pause or drain")
         if role == "manager":
@@ -79,7 +81,7 @@ class NodeCertificateApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             if role_for_token(body.token, build_join_tokens(_cluster_with_ca(view), self._context.vault)) != role:
-                raise Forbidden("the join token was replaced by a new one: `swarm join-token` shows it")
+                raise Forbidden("the join token has been rotated: get the new one with `shoal swarm join-token`")
             return [Put(replace(node, certified_until=_certificate_expiry(response)))], None
 
         audit.set_audit_action("join by a token")
@@ -91,7 +93,7 @@ class NodeCertificateApi(Endpoints):
         body = await http.read_json(request, RenewRequest)
         peer = request.get(PEER_KEY)
         if peer is None and request.secure:
-            raise Forbidden("a certificate is needed here")
+            raise Forbidden("a client certificate is required")
         node_id = self._context.node_id if peer is None else peer.node_id
         return await self._renew_certificate(_cluster_with_ca(self._context.view), self._get_node(node_id), body.csr)
 
@@ -103,22 +105,22 @@ class NodeCertificateApi(Endpoints):
         cluster = await self._latest_cluster()
         peer = certificate_identity(body.expired)
         if peer.role == LOCKED_ROLE:
-            raise Forbidden(f"node {peer.node_id} is locked: unlock it")
+            raise Forbidden(f"node {peer.node_id} is locked: unlock it with `shoal swarm unlock`")
         if peer.role not in ("manager", "worker"):
-            raise Forbidden(f"the certificate of {peer.node_id} is no node's: it was for the Engine API")
+            raise Forbidden(f"the certificate of {peer.node_id} is an Engine API certificate, not a node certificate")
         check_chain(body.expired, cluster.tls_info.trust_root)
         if not matches_csr(body.expired, body.csr):
-            raise Forbidden("the request is not signed by the key of the certificate that it shows")
+            raise Forbidden("the certificate signing request is not signed with the key of the expired certificate")
         _check_grace_period(Certificate.from_pem(body.expired).not_after)
         if peer.cluster_id != cluster.id:
-            raise Forbidden(f"node {peer.node_id} is of another cluster")
+            raise Forbidden(f"node {peer.node_id} belongs to another cluster")
         return await self._renew_certificate(cluster, self._get_node(peer.node_id), body.csr)
 
     async def issue_locked_certificate(self, request: web.Request) -> web.Response:
         """Issue the certificate that the local node uses while its manager is locked. Other nodes are refused."""
         body = await http.read_json(request, RenewRequest)
         if request.secure:
-            raise Forbidden("only a manager's own node gets a stand-in certificate from it")
+            raise Forbidden("only the manager's local node can request a locked-node certificate")
         return await self._renew_certificate(
             _cluster_with_ca(self._context.view), self._get_node(self._context.node_id), body.csr, LOCKED_ROLE
         )
@@ -150,9 +152,7 @@ class NodeCertificateApi(Endpoints):
             async with asyncio.timeout(RENEWAL_COMMIT_TIMEOUT):
                 await self._context.transact(build)
         except (Unavailable, TimeoutError):
-            log.warning(
-                "the end of a node's new certificate could not be recorded: the managers have no quorum", node=node.id
-            )
+            log.warning("failed to record certificate expiry: no quorum", node=node.id)
         return http.json_response(response)
 
     async def _issue_certificate(self, cluster: Cluster, node: Node, csr: str, role: str = "") -> CertificateResponse:
@@ -162,7 +162,7 @@ class NodeCertificateApi(Endpoints):
 
 
 def _node_removed_error(id: str) -> Forbidden:
-    return Forbidden(f"node {id} is not in this cluster any more: it was removed. Let it leave and join again")
+    return Forbidden(f"node {id} was removed from this cluster: run `shoal swarm leave` on it and join again")
 
 
 def _certificate_expiry(response: CertificateResponse) -> datetime:
@@ -187,7 +187,7 @@ def _cluster_with_ca(view: View) -> Cluster:
     """Return the cluster. Raises Unavailable if it has no root CA."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
-        raise NotFound("this manager does not know its cluster yet: ask another one, or try again")
+        raise NotFound("this manager has not loaded the cluster state yet: try again or use another manager")
     issuing_root(cluster)
     return cluster
 
@@ -196,9 +196,9 @@ def _check_grace_period(not_after: float) -> None:
     now = datetime.now(UTC)
     overdue = now - datetime.fromtimestamp(not_after, UTC)
     if overdue < timedelta():
-        raise InvalidArgument("the certificate is still valid: renew with it")
+        raise InvalidArgument("the certificate has not expired: use it to authenticate a regular renewal")
     if overdue > RENEWAL_GRACE_PERIOD:
         raise Forbidden(
-            f"the node's certificate ended {overdue.days} days ago, "
-            f"which is more than {RENEWAL_GRACE_PERIOD.days}: let it leave and join again"
+            f"the node certificate expired {overdue.days} days ago, beyond the {RENEWAL_GRACE_PERIOD.days}-day "
+            "grace period: leave the cluster and join again"
         )

@@ -39,7 +39,7 @@ def _check_approvable(service: Service) -> None:
     """Raise Conflict if there is no canary or it has failed. A canary that is still starting can be approved."""
     name, status = service.spec.name, service.update_status
     if service.trial is None:
-        raise Conflict(f"no update of service {name} waits for approval", ("service", service.id))
+        raise Conflict(f"service {name} has no update awaiting approval", ("service", service.id))
     if status and is_update_paused(service) and not awaits_approval(service):
-        hint = f"update the service again, or go back by `shoal service rollback {name}`"
-        raise Conflict(f"the update of service {name} has failed: {summarize_update_failure(status.message)}: {hint}")
+        hint = f"update the service again or run `shoal service rollback {name}`"
+        raise Conflict(f"update of service {name} failed: {summarize_update_failure(status.message)}: {hint}")

@@ -23,7 +23,7 @@ from manager.validation.version_skew import describe_unreadable_objects
 
 
 class ClusterState(NamedTuple):
-    """The input to a cluster check. `leads` is true if there is a leader; `votes` is true for Raft and false for an etcd store."""
+    """The input to a cluster check. `uses_raft` is false for an etcd store."""
 
     view: View
     leads: bool = True
@@ -35,7 +35,7 @@ Check = Callable[[ClusterState], Iterable[Finding]]
 
 def leader(state: ClusterState) -> Iterator[Finding]:
     if not state.leads:
-        hint = "start the managers that are down; if they are lost for good, see docs/cluster.md, After the loss of the quorum"
+        hint = "start the managers that are down; if they are permanently lost, see docs/cluster.md on recovering from quorum loss"
         yield Finding(level=ERROR, topic="quorum", text=NO_LEADER_MESSAGE, next=hint)
 
 
@@ -48,31 +48,28 @@ def quorum(state: ClusterState) -> Iterator[Finding]:
         return
     spare = len(managers) - len(unreachable) - (len(managers) // 2 + 1)
     if unreachable:
-        risk = "if one more fails, nothing can be changed any more" if spare <= 0 else f"{spare} more may fail"
-        text = f"{len(unreachable)} of {len(managers)} managers cannot be reached ({_format_node_names(unreachable)}): {risk}"
+        risk = "one more failure will lose quorum" if spare <= 0 else f"the cluster can tolerate losing {spare} more"
+        text = f"{len(unreachable)} of {len(managers)} managers are unreachable ({_format_node_names(unreachable)}): {risk}"
         lost = " ".join(unique_node_name(state.view, node) for node in unreachable)
-        hint = f"bring them back; those that are lost: `shoal node demote {lost}`, and `shoal node promote` others"
+        hint = f"bring them back online; if they are lost, run `shoal node demote {lost}` and replace them with `shoal node promote`"
         yield Finding(level=ERROR if spare <= 0 else WARNING, topic="quorum", text=text, next=hint)
     elif len(managers) == 2 or (len(managers) == 1 and state.view.count(Node) > 2):
-        subject = "the only manager" if len(managers) == 1 else "one of the two managers"
-        text = f"if {subject} fails, nothing can be changed any more"
-        yield Finding(
-            level=WARNING, topic="quorum", text=text, next="`shoal node promote` nodes until there are 3 managers"
-        )
+        subject = "the only manager" if len(managers) == 1 else "either of the two managers"
+        text = f"if {subject} fails, the cluster loses quorum and cannot be changed"
+        yield Finding(level=WARNING, topic="quorum", text=text, next="use `shoal node promote` to reach 3 managers")
 
 
 def nodes(state: ClusterState) -> Iterator[Finding]:
     for node in state.view.all(Node):
         if node.status.state == "down":
             reason = f": {node.status.message}" if node.status.message else ""
-            hint = f"look at the machine and at `systemctl status shoald` there; if it is lost, {removal_commands(state.view, node)}"
+            hint = f"check the machine and run `systemctl status shoald` on it; if it is lost, run {removal_commands(state.view, node)}"
             yield Finding(
                 level=ERROR, topic="nodes", text=f"this node is down{reason}", next=hint, node=node_name(node)
             )
 
 
 def removal_commands(view: View, node: Node) -> str:
-    """Return the commands that remove a lost node from the cluster."""
     name = unique_node_name(view, node)
     demote = f"`shoal node demote {name}`, then " if node.spec.role == "manager" else ""
     return f"{demote}`shoal node rm {name}`"
@@ -87,9 +84,9 @@ def versions(state: ClusterState) -> Iterator[Finding]:
         summary = "; ".join(
             f"{version} on {_format_node_names(group)}" for version, group in sorted(by_version.items())
         )
-        hint = "upgrade the nodes with the older one: docs/upgrade.md"
+        hint = "upgrade the older nodes: see docs/upgrade.md"
         yield Finding(
-            level=WARNING, topic="versions", text=f"the nodes run different versions of Shoal: {summary}", next=hint
+            level=WARNING, topic="versions", text=f"nodes run different versions of Shoal: {summary}", next=hint
         )
 
 
@@ -102,8 +99,8 @@ def releases(state: ClusterState) -> Iterator[Finding]:
             and (unreadable := describe_unreadable_objects(state.view, node.description.task_fields))
             and node.status.state == "ready"
         ):
-            text = f"its manager is of an earlier release, which knows no {unreadable}, and ends again and again"
-            hint = "upgrade it again, or remove them: docs/upgrade.md, Going back"
+            text = f"the manager on this node keeps exiting because its older release does not support {unreadable}"
+            hint = "upgrade the node or remove these objects: see docs/upgrade.md on downgrading"
             yield Finding(level=ERROR, topic="versions", text=text, next=hint, node=node_name(node))
 
 
@@ -112,14 +109,14 @@ def certificates(state: ClusterState) -> Iterator[Finding]:
         roots = cluster.tls_info.trust_root
         if roots and cluster.root_rotation is None:
             earliest = min(map(Certificate.from_der, parse_pem_bundle(roots)), key=lambda root: root.not_after)
-            hint = "`shoal swarm ca --rotate` makes a new root"
-            yield from expiry_findings("the cluster's root", earliest, state.view.now.timestamp(), hint)
+            hint = "rotate the root CA with `shoal swarm ca --rotate`"
+            yield from expiry_findings("the cluster's root CA", earliest, state.view.now.timestamp(), hint)
 
 
 def ports(state: ClusterState) -> Iterator[Finding]:
     for node in state.view.all(Node):
         if taken := node.description.taken_ports:
-            hint = "`ss -lntup` there shows the program: end it, or publish another port"
+            hint = "find the process with `ss -lntup` on that node and stop it, or publish another port"
             yield Finding(
                 level=WARNING,
                 topic="ports",
@@ -137,11 +134,11 @@ def services(state: ClusterState) -> Iterator[Finding]:
 def service_findings(view: View, service: Service) -> Iterator[Finding]:
     health, name = assess_health(view, service), service.spec.name
     if health.state not in (HEALTHY, CONVERGING):
-        text = f"service {name} runs {health.running} of {health.wanted} tasks: {health.why}"
+        text = f"service {name} has {health.running} of {health.wanted} tasks running: {health.why}"
         yield Finding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}`")
     elif awaits_approval(service):
-        text = f"an update of service {name} waits for approval"
-        hint = f"`shoal service approve {name}`, or `shoal service rollback {name}`"
+        text = f"an update of service {name} is awaiting approval"
+        hint = f"run `shoal service approve {name}` or `shoal service rollback {name}`"
         yield Finding(level=WARNING, topic="updates", text=text, next=hint)
     elif service.spec.schedule and (error := last_run_error(service)):
         yield Finding(
@@ -153,16 +150,24 @@ def messages(known: ClusterState) -> Iterator[Finding]:
     for receiver in known.view.all(Receiver):
         if receiver.trouble:
             name = receiver.spec.name
-            text = f"messages do not reach {name} since {receiver.failing_since:%Y-%m-%d %H:%M} UTC: {receiver.trouble}"
-            yield Finding(level=WARNING, topic="messages", text=text, next=f"`shoal notify test {name}` tries it now")
+            text = f"notifications to {name} have been failing since {receiver.failing_since:%Y-%m-%d %H:%M} UTC: {receiver.trouble}"
+            yield Finding(
+                level=WARNING,
+                topic="messages",
+                text=text,
+                next=f"send a test notification with `shoal notify test {name}`",
+            )
 
 
 def accounts(state: ClusterState) -> Iterator[Finding]:
     for account in sorted(state.view.all(RegistryAccount), key=lambda account: account.spec.name):
         if account.trouble:
             name = account.spec.name
-            text = f"the cluster's account for {name} fails since {account.failing_since:%Y-%m-%d %H:%M} UTC: {account.trouble}"
-            hint = f"`shoal registry login {name}` replaces it: new tasks may find no image until then"
+            text = (
+                f"the cluster's credentials for {name} have been failing since "
+                f"{account.failing_since:%Y-%m-%d %H:%M} UTC: {account.trouble}"
+            )
+            hint = f"replace them with `shoal registry login {name}`; until then, image pulls for new tasks may fail"
             yield Finding(level=WARNING, topic="accounts", text=text, next=hint)
 
 
@@ -183,21 +188,21 @@ def web(cluster: ClusterState) -> Iterator[Finding]:
     if overdue:
         first = min(overdue, key=lambda c: c.until)
         names = summarize_names(sorted(c.spec.name for c in overdue))
-        missing = f"they have none since {first.until:%Y-%m-%d}" if first.chain else "they have none yet"
-        state = f"the first one ends on {first.until:%Y-%m-%d}" if first.until > now else missing
-        text = f"web addresses get no new certificate ({names}); {state}: {first.trouble}"
-        hint = f"put that right; `shoal web renew {first.spec.name}` then tries again at once"
+        missing = f"expired on {first.until:%Y-%m-%d}" if first.chain else "not issued yet"
+        state = f"earliest expiry {first.until:%Y-%m-%d}" if first.until > now else missing
+        text = f"cannot obtain certificates for {names} ({state}): {first.trouble}"
+        hint = f"fix the cause, then retry with `shoal web renew {first.spec.name}`"
         yield Finding(level=WARNING if first.until > now else ERROR, topic="web", text=text, next=hint)
     for node in view.all(Node):
         if node.description.web and node.status.state != "down":
-            text = f"it does not lead to web addresses: {node.description.web}"
+            text = f"the proxy on this node is not serving routes: {node.description.web}"
             yield Finding(level=WARNING, topic="web", text=text, next=PORT_CONFLICT_HINT, node=node_name(node))
 
 
 def registry(state: ClusterState) -> Iterator[Finding]:
     if count := sum(not is_fully_replicated(state.view, content) for content in state.view.all(RegistryContent)):
-        text = f"blobs of the cluster's registry that are on fewer nodes than they should be: {count}"
-        hint = "nothing, if it becomes less by itself; else `shoal registry df` shows which nodes wait"
+        text = f"under-replicated blobs in the cluster registry: {count}"
+        hint = "no action is needed if the count is falling; otherwise check pending nodes with `shoal registry df`"
         yield Finding(level=WARNING, topic="registry", text=text, next=hint)
 
 

@@ -28,11 +28,7 @@ MAX_COMMIT_ATTEMPTS = 50
 
 @dataclass(frozen=True)
 class Context:
-    """The manager components that request handlers use.
-
-    `node_id` is the local node, `pools` are the address pools for a new cluster's networks, and `names` holds the DNS check
-    results for route hostnames.
-    """
+    """The manager components that handlers use. `node_id` is the local node; `address_pools` apply to a new cluster."""
 
     store: Store
     dispatcher: Dispatcher
@@ -72,7 +68,7 @@ class Context:
             except VersionConflict:
                 continue
             return result
-        raise Unavailable("the objects change too often at the moment: try again")
+        raise Unavailable("too many concurrent updates: try again")
 
 
 class Endpoints:
@@ -84,6 +80,5 @@ class Endpoints:
     async def _commit_and_respond(
         self, build: Callable[[View], tuple[Sequence[Change], None]], status: int = 204
     ) -> web.Response:
-        """Run `build` as a transaction and return an empty response with `status`."""
         await self._context.transact(build)
         return http.empty_response(status)

@@ -52,7 +52,6 @@ def _restore_unchanged_items(before: Sequence[T], items: Sequence[T]) -> list[T]
 
 
 def _copy_extension_fields(before: T, spec: T) -> T:
-    """Return `spec` with its extension fields copied from `before`."""
     return replace(spec, **{name: getattr(before, name) for name in EXTENSION_FIELDS[type(spec)]})
 
 

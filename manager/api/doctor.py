@@ -39,7 +39,7 @@ from manager.state.lookup import find_object, node_name
 READ_BARRIER_TIMEOUT = 2.0  # seconds
 CONNECT_TIMEOUT = 2.0
 NodeResponse = wire.NetworkReport | UnreachableNode
-MAX_CONCURRENT_NODES = 50  # nodes queried in parallel
+MAX_CONCURRENT_NODES = 50
 
 
 class DoctorApi(Endpoints):
@@ -54,14 +54,14 @@ class DoctorApi(Endpoints):
                 await self._context.store.barrier()
         view = self._context.view
         if body.repair and not is_manager_request(request, view):
-            raise Forbidden("a worker can repair itself only")
+            raise Forbidden("a worker can only repair itself: run this on a manager to repair all nodes")
         group = self._context.group
         state = ClusterState(view, any(member.leader for member in group.members()), group.votes)
         findings = [finding for check in CHECKS for finding in run_check(check, state)]
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         web_findings, responses = await asyncio.gather(
-            await_check("web addresses", check_web_routes(view, nodes, self._context.names)),
+            await_check("web routes", check_web_routes(view, nodes, self._context.names)),
             asyncio.gather(*(self._check_node(node, body, slots) for node in nodes)),
         )
         unreachable, findings = {}, [*findings, *web_findings]
@@ -88,8 +88,8 @@ class DoctorApi(Endpoints):
 
 
 def _unreachable_finding(node: UnreachableNode) -> Finding:
-    text = f"this node could not be asked: {node.reason}"
-    hint = "run this again; if it stays so, `systemctl status shoald` and `journalctl -u shoald` there"
+    text = f"failed to query this node: {node.reason}"
+    hint = "try again; if the problem persists, run `systemctl status shoald` and `journalctl -u shoald` on that node"
     return Finding(level=UNKNOWN, topic="nodes", text=text, next=hint, node=node.node)
 
 
@@ -103,10 +103,10 @@ async def check_peer_port(peers: str) -> list[Finding]:
             _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
         writer.transport.abort()
     except (OSError, TimeoutError) as error:
-        text = f"the manager has no connection to port {port} of this node: {str(error) or 'no answer'}"
-        hint = f"open port {port}/TCP for all nodes; until then managers do not reach its tasks' containers"
+        text = f"the manager cannot connect to port {port} on this node: {str(error) or 'timed out'}"
+        hint = f"open port {port}/TCP to all nodes; until then, managers cannot reach this node's task containers"
         if isinstance(error, ConnectionRefusedError):
-            hint = f"nothing listens at {peers}: `journalctl -u shoald` there says why, and `systemctl restart shoald` tries it again"
+            hint = f"nothing is listening on {peers}: check `journalctl -u shoald` on that node, then run `systemctl restart shoald`"
         return [Finding(level=WARNING, topic="ports", text=text, next=hint)]
     return []
 
@@ -116,12 +116,14 @@ def findings_from_report(report: wire.NetworkReport, sent_at: float, received_at
     yield from report.findings
     yield from map(network_finding, report.differences)
     if report.error:
-        yield Finding(level=UNKNOWN, topic="network", text=report.error, next="`journalctl -u shoald` there")
+        yield Finding(
+            level=UNKNOWN, topic="network", text=report.error, next="check `journalctl -u shoald` on that node"
+        )
     if report.ended:
         yield from clock_skew_findings(report.ended - received_at, sent_at - report.began)
     else:
-        text = "only the network of this node was looked at: it runs an older Shoal"
-        yield Finding(level=UNKNOWN, topic="versions", text=text, next="upgrade it: docs/upgrade.md")
+        text = "only the network was checked, because this node runs an older version of Shoal"
+        yield Finding(level=UNKNOWN, topic="versions", text=text, next="upgrade the node: see docs/upgrade.md")
 
 
 class NetworkDoctorApi(Endpoints):
@@ -135,7 +137,7 @@ class NetworkDoctorApi(Endpoints):
         await self._context.store.barrier()
         view = self._context.view
         if body.repair and not is_manager_request(request, view):
-            raise Forbidden("a worker can repair its own network only: run this on a manager to repair all nodes")
+            raise Forbidden("a worker can only repair its own network: run this on a manager to repair all nodes")
         nodes = sorted(view.all(Node), key=node_name)
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         responses = await asyncio.gather(*(self._diagnose_node(node, body, slots) for node in nodes))
@@ -149,7 +151,7 @@ class NetworkDoctorApi(Endpoints):
 
     async def _diagnose_node(self, node: Node, body: doctor.DiagnosisRequest, slots: asyncio.Semaphore) -> NodeResponse:
         if node.status.state == "down":
-            return UnreachableNode(node=node_name(node), reason="it is down")
+            return UnreachableNode(node=node_name(node), reason="node is down")
         async with slots:
             request = wire.NetworkRequest(id="", networks=body.networks, repair=body.repair)
             report = await request_node_report(self._context, node, request)

@@ -120,7 +120,7 @@ def _replicas(service: Service) -> str:
 
 
 def _autoscale_message(before: Service, after: Service) -> str:
-    """Return the reason for a new autoscaling decision, or a new autoscaling error; otherwise ""."""
+    """Return the reason for a new autoscaling decision, or a new autoscaling error, if there is one."""
     old, new = before.scaling or ScalingStatus(), after.scaling or ScalingStatus()
     return new.why if new.at != old.at else new.trouble if new.trouble != old.trouble else ""
 

@@ -33,7 +33,7 @@ class JobRunsApi(Endpoints):
         body = await http.read_json(request, RunRequest)
 
         def build(view: View) -> tuple[Sequence[Change], int]:
-            check_managers_support(view, SCHEDULES, "runs of jobs")
+            check_managers_support(view, SCHEDULES, "on-demand job runs")
             service = require_object(view, Service, request.match_info["id"])
             _check_runnable(service)
             after = start_run(service, view.now, args=body.args)
@@ -46,7 +46,7 @@ class JobRunsApi(Endpoints):
 def _check_runnable(service: Service) -> None:
     name, subject = service.spec.name, ("service", service.spec.name)
     if not is_job(service):
-        raise InvalidArgument(f"service {name} is no job: only jobs have runs", subject)
+        raise InvalidArgument(f"service {name} is not a job: only jobs can be run", subject)
     if service.stopped:
         raise Conflict(f"service {name} is stopped: start it first", subject)
     if reason := run_blocked_reason(service):

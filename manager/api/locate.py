@@ -36,7 +36,7 @@ class LocateApi(Endpoints):
         task = resolve_task(view, name)
         node = view.get(Node, task.node_id) if task is not None else None
         if task is None or node is None:
-            raise NotFound(f"no node has a container of a task {name}", ("container", name))
+            raise NotFound(f"no container found for task {name} on any node", ("container", name))
         location = ContainerLocation(
             task_id=task.id,
             task_name=task.name,
@@ -48,7 +48,6 @@ class LocateApi(Endpoints):
 
 
 def node_location_fields(context: Context, node: Node) -> dict[str, str]:
-    """Return the NodeLocation fields for a node."""
     key = context.dispatcher.sharing.grant_key(node.id)
     return {
         "node_id": node.id,
@@ -87,5 +86,5 @@ def _find_by_short_id(view: View, prefix: str) -> Task | None:
         if (id := container_id_of(task)) and (id.startswith(prefix) or task.id.startswith(prefix))
     ]
     if len(matches) > 1:
-        raise InvalidArgument(f"{len(matches)} tasks' containers begin with {prefix}: give more of the id")
+        raise InvalidArgument(f"prefix {prefix} is ambiguous ({len(matches)} task containers match): use a longer ID")
     return matches[0] if matches else None

@@ -22,7 +22,7 @@ class LogMerger(Generic[T]):
         self._heap: list[tuple[datetime, int, str, T]] = []
         self._sequence = count()
         self._buffer_slots: dict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MAX_BUFFERED_LINES))
-        self._buffered_counts: Counter[str] = Counter()  # buffered lines per log
+        self._buffered_counts: Counter[str] = Counter()
         self._open_logs: set[str] = set()
         self._pending_logs: set[str] = set()  # logs that may still deliver the oldest line
         self._changed = asyncio.Event()
@@ -52,7 +52,6 @@ class LogMerger(Generic[T]):
 
     @property
     def is_finished(self) -> bool:
-        """Whether all logs are closed and the buffer is empty."""
         return not self._heap and not self._open_logs
 
     async def wait_for_change(self) -> None:

@@ -26,8 +26,8 @@ class TaskLogReader:
     def __init__(self, ask: OpenLogStream, options: LogRequest) -> None:
         self._open_stream = ask
         self._options = options
-        self._last_timestamp: datetime | None = None  # timestamp of the latest line
-        self._lines_at_timestamp = 0  # lines received with that timestamp
+        self._last_timestamp: datetime | None = None
+        self._lines_at_timestamp = 0  # lines received with _last_timestamp
         self._duplicates_to_skip = 0  # how many of them the new stream will repeat
 
     async def lines(self) -> AsyncGenerator[Line, None]:
@@ -62,7 +62,6 @@ class TaskLogReader:
         )
 
     def _skip_duplicates(self, lines: Iterable[Line]) -> Iterator[Line]:
-        """Yield the lines that were not already received before the reconnect."""
         for line in lines:
             if self._duplicates_to_skip and line[0] == self._last_timestamp:
                 self._duplicates_to_skip -= 1

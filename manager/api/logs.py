@@ -93,14 +93,14 @@ class LogsApi(Endpoints):
 
 
 class MergedTaskLogs:
-    """Merges the logs of several tasks in timestamp order. If a filter for new tasks is given, those that it accepts are added too."""
+    """Merges the logs of several tasks in timestamp order, including new tasks that `new_task_filter` accepts."""
 
     def __init__(self, context: Context, options: wire.LogRequest, later: Callable[[Task], bool] | None) -> None:
         self._context = context
         self._options = options
         self._new_task_filter = later
         self._merger = LogMerger[Line]()
-        self._started_task_ids: set[str] = set()  # IDs of tasks that have a reader
+        self._started_task_ids: set[str] = set()
 
     async def lines(self, tasks: list[Task]) -> AsyncGenerator[Line, None]:
         events = self._context.store.watch()
@@ -110,7 +110,7 @@ class MergedTaskLogs:
                 if self._new_task_filter:
                     readers.append(
                         group.create_task(
-                            self._watch_new_tasks(group, events, self._new_task_filter), name="later tasks"
+                            self._watch_new_tasks(group, events, self._new_task_filter), name="watch new tasks"
                         )
                     )
                 while self._new_task_filter or not self._merger.is_finished:

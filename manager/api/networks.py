@@ -107,7 +107,6 @@ def _resolve_collision(view: View, id: str) -> tuple[Sequence[Change], bool]:
 
 
 def inspect_network(network: Network) -> NetworkInspect:
-    """Return a network in the format of GET /networks/{id}."""
     spec = network.spec
     options = dict(spec.options)
     if network.vni:

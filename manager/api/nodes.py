@@ -83,7 +83,7 @@ class NodesApi(Endpoints):
                 )
             if node.status.state == "ready" and not force:
                 raise Conflict(
-                    f"node {node.id} is not down and can't be removed: let it leave first (`swarm leave` there), or use --force"
+                    f"node {node.id} is not down and can't be removed: run `shoal swarm leave` on it first, or use --force"
                 )
             return removal.node_removal_changes(view, node), None
 
@@ -147,8 +147,8 @@ def check_demotion(view: View, node: Node) -> None:
     reachable = [o for o in others if o.manager_status is not None and o.manager_status.reachability == "reachable"]
     if len(reachable) <= len(others) // 2:
         raise Conflict(
-            f"without manager {node.id} there would be {len(others)} managers, of whom {len(reachable)} can be reached: "
-            "that is no majority, and nothing could be decided any more. Bring other managers back, or demote them, first",
+            f"demoting manager {node.id} would lose quorum: only {len(reachable)} of the remaining {len(others)} "
+            "managers are reachable. Restore or demote the unreachable managers first",
             ("node", node.id),
         )
 

@@ -60,8 +60,8 @@ class OidcApi:
     async def sign_in(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, users_api.SignInRequest)
         if self._provider is None:
-            raise Unavailable("this manager knows no provider: its shoald has no --oidc-issuer")
-        check_managers_support(self._context.store.view(), TOKENS, "sign-in by a provider")
+            raise Unavailable("single sign-on is not configured on this manager: start shoald with --oidc-issuer")
+        check_managers_support(self._context.store.view(), TOKENS, "single sign-on")
         async with self._request_slots:
             identity = await self._provider.redeem_code(body.code, body.verifier, body.redirect, body.nonce)
         user = self._resolve_user(self._context.store.view(), identity, object_id())
@@ -70,14 +70,14 @@ class OidcApi:
         def build(view: View) -> tuple[Sequence[Change], None]:
             current = self._resolve_user(view, identity, user.id)
             if current.id != user.id and body.csr:
-                raise Conflict("the same user has signed in somewhere else for the first time, too: try again")
+                raise Conflict("this user was created by a concurrent sign-in: try again")
             sealed = self._seal_refresh_token(current, identity)
             return [
                 Put(user_credentials.with_session(current, replace(session, refresh=sealed), datetime.now(UTC)))
             ], None
 
         await self._context.transact(build)
-        log.info("signed in", user=user.spec.name, role=user.spec.role, by=session.kind)
+        log.info("user signed in", user=user.spec.name, role=user.spec.role, by=session.kind)
         return http.json_response(response)
 
     async def _issue_session(
@@ -105,7 +105,7 @@ class OidcApi:
         if access is None:
             groups = ", ".join(identity.groups[:20]) or "none"
             raise Forbidden(
-                f"{identity.name} may do nothing here: these groups have no role, by --oidc-groups: {groups}"
+                f"access denied for {identity.name}: --oidc-groups maps none of the user's groups to a role (groups: {groups})"
             )
         role, stacks = access
         for user in view.all(User):
@@ -113,10 +113,10 @@ class OidcApi:
                 return replace(user, spec=replace(user.spec, role=role, stacks=stacks))
         name = identity.name.lower()
         if not _USERNAME_PATTERN.fullmatch(name):
-            raise Forbidden(f"{identity.name!r} cannot be a user's name: choose another claim by --oidc-name-claim")
+            raise Forbidden(f"invalid user name {identity.name!r}: choose another claim with --oidc-name-claim")
         if view.find(User, "name", name):
             raise Conflict(
-                f"{name} is the name of another user here: an admin can remove that one, or choose another --oidc-name-claim"
+                f"user name {name} is already taken: an admin must remove that user or choose another --oidc-name-claim"
             )
         spec = UserSpec(name=name, role=role, stacks=stacks)
         return User(id=id, spec=spec, issuer=self._provider.issuer, subject=identity.subject)
@@ -163,13 +163,13 @@ class OidcApi:
                 lambda view: (self._extend_session(view, user.id, session.digest, identity), None)
             )
         except (Unauthorized, Forbidden) as error:
-            log.info("a session has ended", user=user.spec.name, reason=error.message)
+            log.info("session revoked", user=user.spec.name, reason=error.message)
             revoke_all = isinstance(error, Forbidden)
             await self._context.transact(
                 lambda view: (_revoke_sessions(view, user.id, session.digest, revoke_all), None)
             )
         except ShoalError as error:
-            log.warning("a user's session is not renewed", user=user.spec.name, reason=error.message)
+            log.warning("failed to refresh session", user=user.spec.name, reason=error.message)
 
     def _extend_session(self, view: View, id: str, digest: bytes, identity: OidcIdentity) -> list[Change]:
         """Return the changes that extend a session and update the user's role. Raises Forbidden if the user no longer has a role."""

@@ -47,9 +47,12 @@ def check_quorum(state: ClusterState, node: Node) -> Iterator[Finding]:
         return
     reachable = sum(_is_reachable(other) for other in managers if other.id != node.id)
     if reachable < (len(managers) // 2 + 1 if state.votes else 1):
-        text = f"without it, {reachable or 'none'} of {len(managers)} managers can be reached: nothing can be changed until it is back"
-        promote = "`shoal node promote` nodes until there are 3 managers"
-        hint = promote if len(managers) < 3 else "bring the other managers back first: `shoal doctor`"
+        text = (
+            f"stopping this node leaves {reachable or 'none'} of {len(managers)} managers reachable: the cluster "
+            "cannot be changed until it returns"
+        )
+        promote = "use `shoal node promote` to reach 3 managers"
+        hint = promote if len(managers) < 3 else "bring the other managers back online first: see `shoal doctor`"
         yield Finding(level=ERROR, topic="quorum", text=text, next=hint)
 
 
@@ -74,8 +77,10 @@ def check_ordered_services(state: ClusterState, node: Node) -> Iterator[Finding]
         service = state.view.get(Service, task.service_id)
         if service and (other := find_unhealthy_peer(state.view, service, task.slot)):
             name = service.spec.name
-            text = f"{name}.{task.slot} runs there, and {name}.{other.slot} is not healthy: both would be missing"
-            yield Finding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}` says why")
+            text = (
+                f"{name}.{task.slot} runs on this node and {name}.{other.slot} is unhealthy: both would be unavailable"
+            )
+            yield Finding(level=WARNING, topic="services", text=text, next=f"check `shoal service ps {name}`")
 
 
 def _is_running(task: Task) -> bool:
@@ -88,20 +93,22 @@ def _runs_elsewhere(view: View, service: Service, node: Node) -> bool:
 
 
 def _service_finding(view: View, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> Finding:
-    name, off_peak = service.spec.name, "choose a moment when nobody needs it"
+    name, off_peak = service.spec.name, "stop the node during a maintenance window"
     pipeline = FilterPipeline(task_filters(task, service.spec.task_template), filterfalse(is_schedulable, loads))
     text = (
-        f"service {name} runs nowhere else" if not is_job(service) else f"job {name} runs there, and would begin again"
+        f"service {name} runs only on this node"
+        if not is_job(service)
+        else f"job {name} is running on this node and would restart"
     )
     if volumes := sorted(_single_copy_volumes(view, service, task, node)):
-        text += f", and its data is only there: volume {', '.join(volumes)}"
-        hint = f"{off_peak}, or `shoal volume move {volumes[0]} NODE` before"
+        text += f", and its data exists only here: volume {', '.join(volumes)}"
+        hint = f"{off_peak}, or run `shoal volume move {volumes[0]} NODE` first"
     elif is_job(service):
-        hint = f"wait until it is complete: `shoal service ps {name}`"
+        hint = f"wait for the job to complete: `shoal service ps {name}`"
     elif any(pipeline.fits(load) for load in loads if is_schedulable(load)):
-        hint = f"`shoal node update --availability drain {unique_node_name(view, node)}` moves it"
+        hint = f"move it with `shoal node update --availability drain {unique_node_name(view, node)}`"
     else:
-        text += f", and no other node takes it: {pipeline.reason}" if loads else ""
+        text += f", and cannot be scheduled elsewhere: {pipeline.reason}" if loads else ""
         hint = off_peak
     return Finding(level=WARNING, topic="services", text=text, next=hint)
 
@@ -119,8 +126,8 @@ def check_registry_blobs(state: ClusterState, node: Node) -> Iterator[Finding]:
     if state.view.count(Node) > 1 and (
         count := sum(content.holders == [node.id] for content in state.view.find(RegistryContent, "node", node.id))
     ):
-        text = f"blobs of the cluster's registry that are only there: {count}. Images that need them cannot be pulled"
-        hint = "wait until others have them: `shoal registry df` shows which nodes wait"
+        text = f"cluster registry blobs stored only on this node: {count}. Images that use them could not be pulled"
+        hint = "wait for replication to finish: `shoal registry df` shows pending nodes"
         yield Finding(level=WARNING, topic="registry", text=text, next=hint)
 
 

@@ -13,8 +13,8 @@ from common.auth.caller import DEPLOY
 from common.protocol import used_ports
 from manager.state.port_conflicts import UNKNOWN_HOLDER
 
-REDACTED_PORT_OWNER = "container of somebody else"  # shown to deploy users instead of the container's name
-_TCP_LISTEN = "0A"  # TCP_LISTEN in /proc/net/tcp
+REDACTED_PORT_OWNER = "container of another user"  # shown to deploy users instead of the container's name
+_TCP_LISTEN = "0A"  # socket state in /proc/net/tcp
 _PROC_NET_DIR = Path("/proc/self/net")
 
 

@@ -118,19 +118,16 @@ def _configure_registry(view: View, body: registry_api.ConfigureRequest) -> tupl
     config = cluster.registry
     if body.copies is not None:
         if not 1 <= body.copies <= MAX_BLOB_REPLICAS:
-            raise InvalidArgument(f"{body.copies} copies of each blob are not possible: 1 to {MAX_BLOB_REPLICAS} are")
+            raise InvalidArgument(f"invalid number of copies {body.copies}: must be between 1 and {MAX_BLOB_REPLICAS}")
         config = replace(config, copies=body.copies)
     if body.patience is not None:
         if body.patience < 0:
-            raise InvalidArgument(
-                "the time after which copies on a node that is down are replaced is a number of seconds, 0 or more"
-            )
+            raise InvalidArgument("the delay before replacing the replicas on a down node must be 0 or more seconds")
         config = replace(config, patience=body.patience)
     return [Put(replace(cluster, registry=config))] if config != cluster.registry else [], None
 
 
 def _disk_usage(view: View) -> registry_api.RegistryUsage:
-    """Return the registry's disk usage by repository and by node."""
     contents = [*view.all(RegistryContent)]
     idle = {
         blob.content: blob.size for blob in view.all(RegistryBlob) if garbage_collection.is_unreferenced(view, blob)

@@ -25,13 +25,12 @@ def credentials_for_update(
     vault: Vault, service: Service, spec: ServiceSpec, request: web.Request, *, back: bool = False
 ) -> tuple[bytes, bytes]:
     """Return the encrypted credentials for the updated service and for the spec that it would roll back to.
-
-    Credentials in the request take precedence. Otherwise they come from the spec that `registryAuthFrom` selects, or from the
-    previous spec on a rollback (`back`). Raises InvalidArgument.
+    Credentials in the request take precedence. Otherwise they come from the spec that `registryAuthFrom` selects, or from the previous
+    spec on a rollback. Raises InvalidArgument.
     """
     text, source = _request_credentials(request, spec), request.query.get("registryAuthFrom", "")
     if not text and source not in ("", "spec", "previous-spec"):
-        raise InvalidArgument(f"unsupported registryAuthFrom value {source!r}: it is spec or previous-spec")
+        raise InvalidArgument(f"unsupported registryAuthFrom value {source!r}: use spec or previous-spec")
     if not text and source == "previous-spec" and service.previous_spec is None:
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec")
     return credentials_after_update(vault, service, text, back=back or source == "previous-spec")

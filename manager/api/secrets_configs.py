@@ -78,7 +78,7 @@ class _FileApi(Endpoints, Generic[F]):
                 raise VersionConflict("update out of sequence", (self.what, current.id))
             if replace(spec, labels=current.spec.labels, data=self._stored_data(current, spec.data)) != current.spec:
                 raise InvalidArgument(
-                    f"only updates to Labels are allowed: nothing else of a {self.what} can be changed"
+                    f"only updates to Labels are allowed: other fields of a {self.what} are immutable"
                 )
             return [Put(replace(current, spec=replace(current.spec, labels=spec.labels)))], None
 

@@ -32,7 +32,7 @@ def object_json(object: Any) -> Json:
 
 
 def service_json(service: Service, *, defaults: bool = False, waits: str = "", urls: Sequence[str] = ()) -> Json:
-    """Serialize a service. `waits` is what its update is waiting for, and `urls` are the URLs of its routes."""
+    """Serialize a service. `wait_reason` replaces the message of its update status."""
     raw = to_json(replace(service, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
     if waits and "UpdateStatus" in raw:
         raw["UpdateStatus"]["Message"] = waits

@@ -103,9 +103,9 @@ async def serve_peers(app: web.Application, listen: str, tls: Tls) -> AsyncItera
             socket = http.listen_tcp(host.strip("[]"), int(port))
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno else str(error)
-            raise Unavailable(f"cannot listen on {listen} for the cluster's other nodes: {reason}") from None
+            raise Unavailable(f"cannot listen on {listen} for cluster traffic: {reason}") from None
         async with serve_tls(runner, socket, tls.server), asyncio.TaskGroup() as group:
-            log.info("serving nodes", address=listen)
+            log.info("listening for node connections", address=listen)
             guard_task = group.create_task(app[_GUARD].run(), name="guard")
             yield
             guard_task.cancel()

@@ -177,7 +177,7 @@ def _explanation_json(view: View, service: Service) -> dict[str, str]:
     """Return human-readable notes on how the service is rebalanced and which registry credentials it uses."""
     reason = unmovable_reason(service)
     return {
-        "Rebalancing": f"tasks stay: {reason}" if reason else "tasks may move",
+        "Rebalancing": f"tasks are not moved: {reason}" if reason else "tasks can be moved",
         "RegistryAccount": ", ".join(
             map(cluster_credentials.describe_credentials, cluster_credentials.credentials_for_service(view, service))
         ),

@@ -70,7 +70,7 @@ class StacksApi(Endpoints):
         confinement.check_stack_access(name, caller.current())
         body = await http.read_json(request, Deployment)
         if not body.project.get("services"):
-            raise InvalidArgument(f"stack {name} has no services: DELETE takes a stack down")
+            raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
         prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, by=_revision_author(body.by)))
         return await self._plan_or_apply(request, lambda view: plan_deploy(view, prepared, self._context.vault))
 
@@ -86,7 +86,9 @@ class StacksApi(Endpoints):
         def build(view: View) -> PlannedDeploy:
             stack = find_stack(view, name)
             if stack is None:
-                raise NotFound(f"stack {name} has no revisions: deploys by `docker` make none", ("stack", name))
+                raise NotFound(
+                    f"stack {name} has no revisions: `docker stack deploy` does not record them", ("stack", name)
+                )
             number = stack.current_revision.number - 1 if to is None else to
             deployment = deployment_from_revision(stack, get_revision(stack, number), self._context.vault, author)
             prepared = prepare_deployment(name, deployment)._replace(spared=untracked_services(view, stack))

@@ -46,7 +46,7 @@ class UpdateSummary(Summary, frozen=True, gc=False):
 
 
 class CanarySummary(Summary, frozen=True, gc=False):
-    """An update that has reached only its canary tasks. `asked` is true if it is waiting for approval."""
+    """An update that has reached only its canary tasks."""
 
     since: int
     asked: bool
@@ -54,10 +54,8 @@ class CanarySummary(Summary, frozen=True, gc=False):
 
 class ServiceSummary(Summary, frozen=True, gc=False):
     """A service summary.
-
-    `wanted` is the desired number of concurrent tasks, or None in global modes. `stopped` is true if the service was stopped.
-    `follows` describes autoscaling, or is "" without it. `version` is the spec version that all tasks should have. `next` is the
-    time of a job's next scheduled run, or 0.
+    `desired` is the number of concurrent tasks, or None in global modes. `autoscaling` is "" if disabled. `version` is the spec
+    version that all tasks should have. `next_run` is 0 unless a job run is scheduled.
     """
 
     id: str
@@ -178,7 +176,6 @@ def summarize_task(task: Task, note: str = "") -> TaskSummary:
 
 
 def summarize_stack(view: View, name: str) -> StackSummary | None:
-    """Summarize a stack, or return None if it does not exist."""
     stack = next(iter(view.find(Stack, "name", name)), None)
     if stack is None and not view.size(Service, "stack", name):
         return None

@@ -201,7 +201,6 @@ def _require_cluster(view: View) -> Cluster:
 
 
 def _cluster_at_version(view: View, version: int) -> Cluster:
-    """Return the cluster if it is still at `version`. Raises VersionConflict."""
     cluster = _require_cluster(view)
     if cluster.version.index != version:
         raise VersionConflict("update out of sequence", ("swarm", cluster.id))
@@ -268,12 +267,12 @@ def _start_key_rotation(cluster: Cluster, vault: Vault, view: View) -> Cluster:
     if cluster.next_key and any(cluster.next_key in node.description.known_keys for node in managers):
         pending = ", ".join(map(node_name, managers_missing_next_key(cluster, managers)))
         raise Conflict(
-            f"a change of the cluster's key is under way{pending and f', and waits for {pending}'}: try again when it is over"
+            f"a cluster key rotation is in progress{pending and f', waiting for {pending}'}: try again when it has finished"
         )
     if unsupported := [node for node in managers if not node.description.known_keys]:
         raise Conflict(
-            f"managers that cannot take another key of the cluster: {', '.join(map(node_name, unsupported))}. Unlock those that are locked "
-            "(`shoal swarm unlock`), and upgrade those of an earlier version"
+            f"these managers cannot accept a new cluster key: {', '.join(map(node_name, unsupported))}. Unlock them "
+            "with `shoal swarm unlock` if they are locked, or upgrade them"
         )
     key = new_key()
     vault.add_keys(key)
@@ -281,11 +280,11 @@ def _start_key_rotation(cluster: Cluster, vault: Vault, view: View) -> Cluster:
 
 
 def apply_autolock(cluster: Cluster, vault: Vault, *, anew: bool = False) -> Cluster:
-    """Return `cluster` with an unlock key if autolock is enabled, and without one otherwise. `anew` rotates it. Raises NotAcceptable."""
+    """Return `cluster` with an unlock key if autolock is enabled, and without one otherwise. Raises NotAcceptable."""
     if not cluster.spec.encryption_config.auto_lock_managers:
         return replace(cluster, unlock_key=b"")
     if cluster.implicit:
-        raise NotAcceptable("only a swarm can be locked: create one with `swarm init --autolock`")
+        raise NotAcceptable("autolock requires an initialized swarm: run `shoal swarm init --autolock`")
     if cluster.unlock_key and not anew:
         return cluster
     return replace(cluster, unlock_key=vault.seal(cluster.id, make_unlock_key().encode()))

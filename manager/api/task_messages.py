@@ -36,7 +36,7 @@ def _retry_message(view: View, task: Task) -> str:
     if service is None or (due_at := restart_due_at(service, task, view.now)) is None:
         return ""
     error = previous_task_error(view, task)
-    return f"{error}; next try at {due_at:%H:%M:%S} UTC" if error else ""
+    return f"{error}; retrying at {due_at:%H:%M:%S} UTC" if error else ""
 
 
 def _stop_wait_message(view: View, task: Task) -> str:

@@ -57,7 +57,7 @@ class TokensApi(Endpoints):
         body = await http.read_json(request, CreateTokenRequest)
         if not _TOKEN_NAME_PATTERN.fullmatch(body.name):
             raise InvalidArgument(
-                f"invalid name of a token {body.name[:100]!r}: letters, digits, spaces and _.- after a letter or digit, at most 63"
+                f"invalid token name {body.name[:100]!r}: use up to 63 letters, digits, spaces and _.-, starting with a letter or digit"
             )
         check_lifetime(body.expires)
         token, now = users_api.new_token(), datetime.now(UTC)
@@ -73,13 +73,13 @@ class TokensApi(Endpoints):
             check_locally_managed(user)
             if any(other.name == body.name and other.kind == TOKEN for other in user.tokens):
                 raise Conflict(
-                    f"user {user.spec.name} has a token {body.name} already: revoke it, or take another name"
+                    f"user {user.spec.name} already has a token named {body.name}: revoke it or choose another name"
                 )
             if len(user.tokens) >= user_credentials.MAX_TOKENS:
                 raise Conflict(
-                    f"user {user.spec.name} has {user_credentials.MAX_TOKENS} tokens, and no more are possible: revoke one"
+                    f"user {user.spec.name} has reached the limit of {user_credentials.MAX_TOKENS} tokens: revoke one first"
                 )
-            check_managers_support(view, TOKENS, "further tokens of users")
+            check_managers_support(view, TOKENS, "additional user tokens")
             return [Put(replace(user, tokens=[*user.tokens, record]))], user
 
         user = await self._context.transact(build)
@@ -93,7 +93,7 @@ class TokensApi(Endpoints):
             matches = [credential for _, credential in user_credentials.iter_credentials(user) if credential.id == id]
             if not matches:
                 raise NotFound(
-                    f"user {user.spec.name} has no token {id}: `shoal user tokens {user.spec.name}` shows them"
+                    f"user {user.spec.name} has no token {id}: list tokens with `shoal user tokens {user.spec.name}`"
                 )
             return [Put(user_credentials.revoke_credential(user, matches[0].digest, datetime.now(UTC)))], None
 
@@ -138,7 +138,7 @@ def _authenticate(view: View, body: users_api.DashboardTokenRequest) -> tuple[Us
     """Return the user and the credential that the request presents. Raises Unauthorized."""
     if (user := view.get(User, body.user)) and (credential := user_credentials.find_credential(user, body.digest)):
         return user, credential
-    raise Unauthorized("this token is no user's of the cluster any more")
+    raise Unauthorized("the token is no longer valid")
 
 
 def _credential_json(kind: str, credential: Credential) -> serializers.Json:

@@ -32,7 +32,7 @@ class UsageHistoryApi(Endpoints):
         now, view = time.time(), self._context.view
         since = http.query_int(request, "since", int(now) - DAY) or 0
         if since > now:
-            raise InvalidArgument(f"nothing was used since {since}: that is to come")
+            raise InvalidArgument(f"invalid value for since: {since} is in the future")
         names = request.query.getall("service", [])
         services = [require_object(view, Service, name) for name in names] if names else [*view.all(Service)]
         nodes = [] if names or caller.current().role == DEPLOY else [*view.all(Node)]
@@ -70,6 +70,5 @@ def _series_for(id: str, points: Iterable[UsagePoint], *, nodes: bool = False) -
 
 
 def _manager_names(view: View, addresses: Iterable[str]) -> Iterable[str]:
-    """Map manager addresses to node names."""
     names = {node.manager_status.addr: node_name(node) for node in view.all(Node) if node.manager_status}
     return (names.get(address, address) for address in addresses)

@@ -190,17 +190,18 @@ class UsersApi(Endpoints):
 
 
 def check_lifetime(seconds: int) -> None:
-    """Raise InvalidArgument if a credential lifetime is out of range."""
     if not 60 <= seconds <= MAX_CREDENTIAL_LIFETIME:
-        raise InvalidArgument(f"expires {seconds} is out of range: 60 seconds to {MAX_CREDENTIAL_LIFETIME} (ten years)")
+        raise InvalidArgument(
+            f"invalid expires value {seconds}: must be between 60 and {MAX_CREDENTIAL_LIFETIME} seconds (ten years)"
+        )
 
 
 def check_locally_managed(user: User) -> None:
     """Raise Conflict if an OIDC provider controls the user's permissions and sessions."""
     if user.subject:
         raise Conflict(
-            f"user {user.spec.name} signs in by {user.issuer}, which says what he may: change his groups there. For a program, "
-            "create a user of its own"
+            f"user {user.spec.name} is managed by the identity provider {user.issuer}: change the user's groups "
+            "there, or create a separate user for automation"
         )
 
 
@@ -215,38 +216,34 @@ def _validate_spec(spec: UserSpec) -> UserSpec:
     """Validate and normalize a user spec. Raises InvalidArgument."""
     if not _USERNAME_PATTERN.fullmatch(spec.name):
         raise InvalidArgument(
-            f"invalid user name {spec.name!r}: small letters, digits and _.- after a letter or digit, at most 63"
+            f"invalid user name {spec.name!r}: use up to 63 lowercase letters, digits and _.-, starting with a letter or digit"
         )
     if spec.role not in ROLES:
-        raise InvalidArgument(f"invalid role {spec.role!r}: it is {', '.join(ROLES[:-1])} or {ROLES[-1]}")
+        raise InvalidArgument(f"invalid role {spec.role!r}: use {', '.join(ROLES[:-1])} or {ROLES[-1]}")
     if spec.role == DEPLOY and not spec.stacks:
-        raise InvalidArgument(f"a user with the role {DEPLOY} needs the stacks that it is for: give them by --stack")
+        raise InvalidArgument(f"the {DEPLOY} role requires at least one stack: pass --stack")
     if spec.role != DEPLOY and spec.stacks:
-        raise InvalidArgument(f"stacks are for the role {DEPLOY}: the role {spec.role} has none of its own")
+        raise InvalidArgument(f"stacks can only be assigned to the {DEPLOY} role, not to {spec.role}")
     if len(spec.stacks) > MAX_STACKS_PER_USER:
-        raise InvalidArgument(f"{len(spec.stacks)} stacks are too many for one user: {MAX_STACKS_PER_USER} at most")
+        raise InvalidArgument(f"too many stacks for one user: {len(spec.stacks)} (maximum {MAX_STACKS_PER_USER})")
     if spec.role != DEPLOY and spec.web:
-        raise InvalidArgument(
-            f"web addresses are allowed to the role {DEPLOY}: the role {spec.role} changes no services, or has all"
-        )
+        raise InvalidArgument(f"hostnames can only be assigned to the {DEPLOY} role, not to {spec.role}")
     return replace(
         spec, stacks=sorted({check_stack_name(name) for name in spec.stacks}), web=[*map(_parse_host, spec.web)]
     )
 
 
 def _parse_host(text: str) -> str:
-    """Parse a hostname pattern. Raises InvalidArgument."""
     try:
         route = parse_route(text)
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
     if route.keys() != {"Host"}:
-        raise InvalidArgument(f"invalid host {text!r}: write the name alone, as *.shop.example.com")
+        raise InvalidArgument(f"invalid host {text!r}: specify only a hostname, such as *.shop.example.com")
     return str(route["Host"])
 
 
 def _check_can_create(view: View, spec: UserSpec) -> None:
-    """Raise Conflict if the name is taken or a manager is too old to support users."""
     if view.find(User, "name", spec.name):
         raise Conflict(f"name conflicts with an existing object: user {spec.name} already exists", ("user", spec.name))
     check_managers_support(view, USERS, "users")
@@ -260,7 +257,6 @@ def _user_json(user: User) -> serializers.Json:
 
 
 def _user_updates(changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:
-    """Return the user updates to send to the local node for these changes, or None if there are none."""
     relevant = [change for change in changes if isinstance(change.object, User)]
     records = [_auth_record(change.after) for change in relevant if isinstance(change.after, User)]
     return (

@@ -27,7 +27,7 @@ def check_replicas(view: View) -> Iterator[Finding]:
         ):
             error = next((state.trouble for state in placement.states.values() if state.trouble), "")
             if shortage := replica_shortage_reason(view, placement):
-                error, hint = shortage, "bring nodes back, free space there, or add some"
+                error, hint = shortage, "bring nodes back online, free up disk space or add nodes"
             else:
                 hint = "`shoal volume ls --cluster`"
             text = f"volume {placement.spec.name} has {text}{f': {error}' if error else ''}"
@@ -37,20 +37,18 @@ def check_replicas(view: View) -> Iterator[Finding]:
 def _describe_shortfall(view: View, placement: VolumeHome) -> str:
     snapshot_times = [placement.states[id].taken for id in placement.copies if has_current_replica(placement, id)]
     if len(snapshot_times) < placement.spec.copies:
-        return f"{len(snapshot_times) or 'none'} of {placement.spec.copies} copies"
+        return f"{len(snapshot_times) or 'none'} of {placement.spec.copies} replicas"
     age = view.now - max(snapshot_times)
-    return f"no copy that is younger than {int(age.total_seconds() // 60)} minutes" if age > MAX_REPLICA_AGE else ""
+    return f"no replica newer than {int(age.total_seconds() // 60)} minutes" if age > MAX_REPLICA_AGE else ""
 
 
 def check_stranded_volumes(view: View) -> Iterator[Finding]:
     """Report tasks of Docker-style services that moved to another node without their volume data."""
     for service in view.all(Service):
         for task, name, node in find_stranded_volumes(view, service):
-            text = (
-                f"{service.spec.name}.{task.slot} runs without its data: volume {name} stayed on node {node_name(node)}"
-            )
+            text = f"{service.spec.name}.{task.slot} is running without its data: volume {name} is still on node {node_name(node)}"
             hint = (
-                f"`docker service update --constraint-add node.id=={node.id} {service.spec.name}` brings it back; with "
-                "`shoal swarm update --volumes home`, tasks stay with their data"
+                f"move it back with `docker service update --constraint-add node.id=={node.id} "
+                f"{service.spec.name}`; to keep tasks with their data, run `shoal swarm update --volumes home`"
             )
             yield Finding(level=WARNING, topic="volumes", text=text, next=hint)

@@ -73,7 +73,7 @@ class VolumesApi(Endpoints):
         body = await http.read_json(request, VolumeSettingsRequest)
 
         def change(view: View) -> tuple[Sequence[Change], None]:
-            check_managers_support(view, VOLUME_PLACEMENTS, "homes of volumes")
+            check_managers_support(view, VOLUME_PLACEMENTS, "volume placements")
             cluster = next(iter(view.all(Cluster)))
             return [Put(replace(cluster, homes=body.homes))] if cluster.homes != body.homes else [], None
 
@@ -95,7 +95,9 @@ def _remove_volume(view: View, name: str) -> Sequence[Change]:
     if users := sorted(
         service.spec.name for service in view.all(Service) if name in mounted_volume_names(view, service)
     ):
-        raise Conflict(f"volume {name} is in use by service {', '.join(users)}: remove it first", ("volume", name))
+        raise Conflict(
+            f"volume {name} is in use by service {', '.join(users)}: remove the service first", ("volume", name)
+        )
     existing = view.find(Volume, "name", name.lower())
     return [] if existing else [Put(Volume(id=object_id(), spec=VolumeSpec(name=name)))]
 
@@ -106,7 +108,10 @@ def move_volume(view: View, name: str, target: str) -> Sequence[Change]:
     if placement is None:
         if not view.size(Node, "volume", name):
             raise NotFound(f"no such volume: {name}", ("volume", name))
-        raise Conflict(f"volume {name} is not kept by the cluster: no service of `shoal up` uses it", ("volume", name))
+        raise Conflict(
+            f"volume {name} is not managed by the cluster: no service deployed with `shoal up` uses it",
+            ("volume", name),
+        )
     changes = []
     for member in colocated_volumes(view, placement):
         if member is placement or member.moving or is_primary_available(view, member):
@@ -121,22 +126,22 @@ def move_volume(view: View, name: str, target: str) -> Sequence[Change]:
 def _check_can_move(view: View, placement: VolumeHome, node: Node) -> None:
     name, subject = node_name(node), ("volume", placement.spec.name)
     if not is_node_ready(view, placement.node_id):
-        raise Conflict(f"volume {placement.spec.name} is on a node that is down: nobody could give it away", subject)
+        raise Conflict(f"cannot move volume {placement.spec.name}: its primary node is down", subject)
     if not can_host_volumes(node):
         state = node.status.state if node.status.state != "ready" else node.spec.availability
         reason = (
-            f"it is in state {state}" if state != "active" else "it has an earlier release of Shoal: upgrade it first"
+            f"it is in state {state}" if state != "active" else "it runs an older release of Shoal and must be upgraded"
         )
-        raise Conflict(f"node {name} takes no volumes now: {reason}", subject)
+        raise Conflict(f"node {name} cannot accept volumes: {reason}", subject)
     if not has_free_space(placement, node):
         needed, free = format_size(volume_size(placement), 3), format_size(node.description.room or 0, 3)
         raise Conflict(
-            f"node {name} has no room for the volume: it takes {needed}, about {free} may be used there", subject
+            f"not enough free space on node {name}: the volume needs {needed}, about {free} is available", subject
         )
     for service, _ in pinned_volume_users(view, placement.spec.name):
         if not node_allows(node, service.spec.task_template):
             raise Conflict(
-                f"service {service.spec.name}, which uses the volume, may not run on node {name}: see its placement",
+                f"service {service.spec.name} uses the volume but cannot run on node {name}: check its placement constraints",
                 subject,
             )
 
@@ -208,7 +213,6 @@ def _node_state(view: View, id: str) -> str:
 
 
 def _services_by_volume(view: View) -> dict[str, set[str]]:
-    """Map each volume name to the names of the services that mount it."""
     services: dict[str, set[str]] = {}
     for service in view.all(Service):
         for name in mounted_volume_names(view, service):

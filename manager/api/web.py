@@ -29,7 +29,6 @@ class WebRoutesApi(Endpoints):
         return [web.get(PATH, self.list), web.get(f"{PATH}/ready", self.wait_until_ready)]
 
     async def list(self, request: web.Request) -> web.Response:
-        """List the routes of the services that the caller is allowed to see."""
         checker = self._context.names
         services = sorted(self._context.view.all(Service), key=lambda service: service.spec.name)
         routes = [(service, route) for service in services for route in all_routes(service.spec)]
@@ -101,16 +100,16 @@ def _route_errors(view: View, service: Service, route: WebRoute, certificate: We
     asleep = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
     if not (running or asleep or route.redirect):
         reason = assess_health(view, service).why
-        yield f"no task is ready: {reason}" if reason else "no task runs"
+        yield f"no task is ready: {reason}" if reason else "no tasks are running"
     elif not (route.port or _exposed_port(view, service) or route.redirect or asleep):
-        yield f"its image exposes no TCP port, or several: name one, as {route.host}:8000{route.path}"
+        yield f"the image does not expose exactly one TCP port: specify one, such as {route.host}:8000{route.path}"
     if route.raw:
         refusals = (node.description.raw_refusals.get(route.host_path) for node in view.all(Node))
-        yield from (f"its raw lines are left out: {refusal}" for refusal in sorted({*filter(None, refusals)}))
+        yield from (f"raw configuration was rejected: {refusal}" for refusal in sorted({*filter(None, refusals)}))
     if needs_acme_certificate(route) and not (certificate and certificate.chain):
-        yield (certificate.trouble if certificate else "") or "its certificate is on the way"
+        yield (certificate.trouble if certificate else "") or "certificate issuance is pending"
     elif certificate and certificate.trouble:
-        yield f"its certificate could not be renewed: {certificate.trouble}"
+        yield f"certificate renewal failed: {certificate.trouble}"
     for other in view.find(Service, "web", route.host_path):
         if other.id != service.id and not route.weight:  # label routes were enabled after both services existed
-            yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} has this address, too"
+            yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} also uses this route"

@@ -15,7 +15,9 @@ from common.model import Config, Secret, WebCertificate, WebRoute
 from common.protocol.checkup import expiry_findings
 from manager.store.base import View
 
-PORT_CONFLICT_HINT = "free what it names, or let DNS name other nodes alone; `ss -lntp` there shows who listens"
+PORT_CONFLICT_HINT = (
+    "resolve the conflict (`ss -lntp` on that node lists the listeners), or point DNS only at other nodes"
+)
 
 
 def route_settings_json(view: View, route: WebRoute) -> dict[str, Any]:
@@ -55,7 +57,6 @@ def _custom_certificate_pem(view: View, route: WebRoute, unseal: Callable[[Secre
 
 
 def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> dict[str, Any]:
-    """Serialize a certificate's issuer, validity period and next renewal time."""
     return {
         "Issuer": format_x509_name(certificate.issuer),
         "Since": datetime.fromtimestamp(certificate.not_before, UTC),
@@ -70,9 +71,9 @@ def custom_certificate_errors(view: View, route: WebRoute, certificate: Certific
         return
     secret = f"secret {_secret_or_config_name(view, route.certificate)}"
     if certificate is None:
-        yield f"{secret} has no certificate: its chain and its key are needed, in PEM"
+        yield f"{secret} contains no valid certificate: it must hold the chain and the private key in PEM format"
     else:
-        hint = "name a secret with a new one"
+        hint = "use a secret with a renewed certificate"
         yield from (
             f"{finding.text}: {finding.next}"
             for finding in expiry_findings(secret, certificate, view.now.timestamp(), hint)

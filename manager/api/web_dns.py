@@ -26,7 +26,7 @@ _MAX_LISTED_NODES = 3  # node addresses listed in a message
 
 
 class HostnameProblem(NamedTuple):
-    """A problem with a hostname. `text` describes it and `step` suggests a fix."""
+    """A problem with a hostname, and a suggested fix."""
 
     text: str
     step: str
@@ -48,9 +48,7 @@ class HostnameChecker:
         self._last_recheck_time = 0.0
 
     async def check_hosts(self, view: View, hosts: Iterable[str]) -> None:
-        timed_out = HostnameProblem(
-            "there was no time to look where the name leads", "run `shoal doctor` again", UNKNOWN
-        )
+        timed_out = HostnameProblem("the DNS check timed out", "run `shoal doctor` again", UNKNOWN)
         self.problems |= dict.fromkeys(await self._check_with_timeout(view, hosts, CHECK_TIMEOUT), timed_out)
 
     async def recheck_failed(self, view: View, hosts: Collection[str]) -> None:
@@ -97,29 +95,27 @@ class HostnameChecker:
         for address in addresses:
             if is_link_scoped(address):
                 return HostnameProblem(
-                    f"the name leads to {address}, which is no address for others", _suggest_fix(address, prober)
+                    f"resolves to {address}, which other hosts cannot reach", _suggest_fix(address, prober)
                 )
             if reason := await prober.probe(address, host):
-                return HostnameProblem(f"the name leads to {address}, where {reason}", _suggest_fix(address, prober))
+                return HostnameProblem(f"resolves to {address}, but {reason}", _suggest_fix(address, prober))
         return None
 
 
 def _lookup_problem(error: Exception, prober: ProxyProber) -> HostnameProblem:
     if getattr(error, "errno", None) in _NAME_NOT_FOUND_ERRORS:
-        return HostnameProblem("DNS does not know the name", _dns_hint(prober))
-    hint = "`cat /etc/resolv.conf` there shows the DNS servers: one of them has to answer"
-    return HostnameProblem(
-        f"the name could not be looked up on a manager's machine: {describe_request_error(error)}", hint, UNKNOWN
-    )
+        return HostnameProblem("no DNS record found", _dns_hint(prober))
+    hint = "check that the DNS servers in /etc/resolv.conf on that manager respond"
+    return HostnameProblem(f"DNS lookup failed on a manager: {describe_request_error(error)}", hint, UNKNOWN)
 
 
 def _suggest_fix(address: str, prober: ProxyProber) -> str:
     if address in prober.nodes:
-        return f"that is node {prober.nodes[address]}: open ports {HTTP_PORT} and {HTTPS_PORT}/TCP there"
-    return f"{_dns_hint(prober)}; some routers do not answer their own network: then try the address from elsewhere"
+        return f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP on node {prober.nodes[address]}"
+    return f"{_dns_hint(prober)}; if your router does not support hairpin NAT, test from outside your network"
 
 
 def _dns_hint(prober: ProxyProber) -> str:
     addresses = sorted(prober.nodes)
     nodes = ", ".join(addresses[:_MAX_LISTED_NODES]) + (", …" if len(addresses) > _MAX_LISTED_NODES else "")
-    return f"let DNS name your nodes ({nodes}), or what leads ports {HTTP_PORT} and {HTTPS_PORT} to them"
+    return f"point DNS at your nodes ({nodes}), or at a router or load balancer that forwards ports {HTTP_PORT} and {HTTPS_PORT} to them"

@@ -56,8 +56,8 @@ async def _check_proxy_ports(node: Node, prober: ProxyProber) -> list[Finding]:
     """Check that the node's proxy is reachable. The node itself reports port conflicts."""
     if not (errors := await prober.probe_node_ports(node.status.addr)):
         return []
-    text = f"web addresses do not answer at this node: {' and '.join(errors)}"
-    hint = f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP there, or let DNS name other nodes alone"
+    text = f"the proxy on this node is unreachable: {' and '.join(errors)}"
+    hint = f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP on that node, or point DNS only at other nodes"
     return [Finding(level=WARNING, topic="web", text=text, next=hint, node=node_name(node))]
 
 
@@ -75,8 +75,10 @@ async def check_acme_ca(config: WebConfig) -> list[Finding]:
             date = response.headers.get("Date", "")
             return [*_check_clock_skew(date, sent_at, time.time())]
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        text = f"this manager does not reach the authority for certificates, {config.directory_url}: {describe_request_error(error)}"
-        hint = "look at its clock, and let managers connect there; `shoal web update --acme` names another authority"
+        text = f"this manager cannot reach the ACME CA at {config.directory_url}: {describe_request_error(error)}"
+        hint = (
+            "check the manager's clock and outbound connectivity, or choose another CA with `shoal web update --acme`"
+        )
         return [Finding(level=WARNING, topic="web", text=text, next=hint)]
 
 

@@ -31,8 +31,7 @@ _MAX_RESPONSE_BYTES = 16384
 
 
 class ProxyProber(NamedTuple):
-    """Probes addresses for the cluster's marker, `mark`.
-
+    """Probes addresses for the cluster's marker.
     `nodes` maps node addresses to names. `trusted` lists the networks from which connections must send a PROXY protocol header.
     """
 
@@ -60,7 +59,7 @@ class ProxyProber(NamedTuple):
             return ""
         if port == HTTP_PORT and f"location: https://{host}/" in response.lower():
             return await self.probe(address, host, HTTPS_PORT)
-        return f"another server answers at port {port}"
+        return f"another server responds on port {port}"
 
     async def probe_node_ports(self, address: str) -> list[str]:
         """Return an error message for each of a node's proxy ports that fails the probe."""
@@ -101,7 +100,7 @@ def _connect_error_message(port: int, error: OSError) -> str:
         if error.errno and not isinstance(error, ssl.SSLError)
         else describe_request_error(error)
     )
-    return f"nothing answers at port {port} ({reason})"
+    return f"port {port} does not respond ({reason})"
 
 
 def _unverified_tls_context() -> ssl.SSLContext:

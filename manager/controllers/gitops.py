@@ -71,7 +71,7 @@ class GitOpsController:
                     running = {id: task for id, task in running.items() if not task.done()}
                     for stack in self.due_stacks():
                         if stack.id not in running:
-                            running[stack.id] = group.create_task(self.sync_stack(stack), name="follow a repository")
+                            running[stack.id] = group.create_task(self.sync_stack(stack), name="gitops sync")
                     await asyncio.sleep(POLL_INTERVAL)
                 for task in running.values():
                     task.cancel()
@@ -126,11 +126,11 @@ class GitOpsController:
         await self._context.transact(
             lambda view: (deploy_commit(view, stack, fetched, prepared, vault), None), leading=True
         )
-        log.info("deployed from a repository", stack=stack.spec.name, commit=fetched.commit)
+        log.info("deployed stack from repository", stack=stack.spec.name, commit=fetched.commit)
 
     async def _record_error(self, stack: Stack, message: str) -> None:
         if message:
-            log.warning("a repository cannot be followed", stack=stack.spec.name, reason=message)
+            log.warning("failed to sync stack from repository", stack=stack.spec.name, reason=message)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             current = stack_if_unchanged(view, stack)
@@ -139,4 +139,4 @@ class GitOpsController:
         try:
             await self._context.transact(build, leading=True)
         except ShoalError as error:
-            log.warning("that could not be recorded yet", reason=error.message)
+            log.warning("failed to record sync status", reason=error.message)

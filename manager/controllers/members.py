@@ -27,9 +27,7 @@ DEFAULT_REPLACE_AFTER = 30.0  # default seconds before an unreachable manager is
 
 
 class ConsensusGroup(Protocol):
-    """The consensus group as its leader sees it (manager/store/raft/log.py). `votes` is true if decisions need a majority of the
-    managers.
-    """
+    """The consensus group as its leader sees it. `votes` is true if decisions need a majority of the managers."""
 
     votes: bool
 
@@ -51,7 +49,7 @@ class StandaloneGroup:
         return [Member(self._id, "", voter=True, leader=True, reachable=True)]
 
     async def remove(self, id: str) -> None:
-        raise Unsupported("this manager keeps its state in memory, so it stays alone")
+        raise Unsupported("this manager keeps its state in memory and does not support membership changes")
 
 
 class MemberLiveness:
@@ -83,7 +81,7 @@ class MemberLiveness:
 
 
 class MembershipController:
-    """Reconciles group membership. A manager may be replaced once it has been unreachable for the given number of seconds."""
+    """Reconciles group membership. A manager may be replaced once it has been unreachable for `replace_after` seconds."""
 
     def __init__(
         self,
@@ -112,10 +110,10 @@ class MembershipController:
             await self._publish_statuses(members)
             await self._demote(liveness.find_replaced(members, self._clock()))
             for id in members_to_remove(self._store.view(), members):
-                log.info("a manager leaves the group", member=id)
+                log.info("removing manager from consensus group", member=id)
                 await self._group.remove(id)
         except ShoalError as error:
-            log.warning("the set of managers could not be corrected yet", reason=error.message)
+            log.warning("failed to reconcile manager membership", reason=error.message)
 
     async def _publish_statuses(self, members: Sequence[Member]) -> None:
         changes = [*manager_status_updates(self._store.view(), members)]
@@ -126,7 +124,7 @@ class MembershipController:
         for id in ids:
             node = self._store.view().get(Node, id)
             if node is not None and node.spec.role == "manager":
-                log.warning("a dead manager was replaced: its node is no manager any more", node=id)
+                log.warning("demoting dead manager that has been replaced", node=id)
                 await self._commit([Put(replace(node, spec=replace(node.spec, role="worker")))])
 
     async def _commit(self, changes: list[Put]) -> None:
@@ -147,7 +145,6 @@ def _is_manager(node: Node | None) -> bool:
 
 
 def manager_status_updates(view: View, members: Iterable[Member]) -> Iterable[Put]:
-    """Yield an update for each node whose `manager_status` differs from the group's view."""
     by_id: Mapping[str, Member] = {member.id: member for member in members}
     for node in view.all(Node):
         if node.manager_status is None and node.id not in by_id:

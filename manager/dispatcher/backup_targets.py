@@ -23,10 +23,7 @@ from manager.store.base import ObjectChange, View
 def target_for_node(
     view: View, name: str, placements: Iterable[VolumeHome], node_id: str, unseal: Callable[[str, bytes], bytes]
 ) -> Target | None:
-    """Return the target as it is sent to a node, or None if the node does not need it.
-
-    `placements` are the placements that the node was sent.
-    """
+    """Return the target as it is sent to a node, or None if the node does not need it. `placements` are those it was sent."""
     if (target := find_backup_target(view, name)) is None:
         return None
     hosts = [host.node_id for host in repository_nodes(view, target.spec)]

@@ -50,17 +50,15 @@ HELLO_TIMEOUT = 10.0  # seconds
 CLOSE_TIMEOUT = 1.0  # seconds for a worker to acknowledge the close
 MAX_MESSAGE_SIZE = 64 << 20  # bytes
 SESSION_CHECK_INTERVAL = 0.25  # seconds
-SHUTDOWN_REASON = "this manager stops"
+SHUTDOWN_REASON = "this manager is shutting down"
 
 log = structlog.get_logger()
 
 
 class Dispatcher:
     """Serves worker sessions. Add `routes()` to the manager's servers and start `run()` in its TaskGroup.
-
-    `reveal` decrypts a secret for a worker, and `unseal` decrypts data stored in any other object, given its ID. `unlock_key`
-    returns the key with which managers encrypt their own keys. `others` is the client for the other managers. Grant keys are
-    derived from `cluster_key`. `usage` records the resource usage that nodes report.
+    `unseal` decrypts data stored in any object other than a secret, given its ID. `unlock_key` returns the key with which managers
+    encrypt their own keys. Grant keys are derived from `cluster_key`. `usage` records the resource usage that nodes report.
     """
 
     def __init__(
@@ -129,9 +127,9 @@ class Dispatcher:
                 group.create_task(self._context.statuses.run(), name="task statuses")
                 group.create_task(self._context.volumes.run(), name="volume states")
                 group.create_task(self._context.liveness.run(), name="liveness")
-                group.create_task(self.readiness.run(), name="standing")
+                group.create_task(self.readiness.run(), name="readiness")
                 group.create_task(self._monitor_sessions(), name="sessions")
-                group.create_task(self.sharing.run(), name="shared cache")
+                group.create_task(self.sharing.run(), name="blob tracker")
                 group.create_task(self._context.debounce.run(), name="debounce")
                 group.create_task(self._usage.run(), name="usage")
         finally:
@@ -157,10 +155,7 @@ class Dispatcher:
             raise node_unreachable_error(task.node_id) from None
 
     async def check_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
-        """Return how the node's network differs from its desired state.
-
-        Raises Unavailable, with the reason, if the node does not respond.
-        """
+        """Return how the node's network differs from its desired state. Raises Unavailable if the node does not respond."""
         if (report := await self.check_local_node_network(node_id, request)) is not None:
             return report
         try:
@@ -257,12 +252,12 @@ class Dispatcher:
                 grace_start = now  # this process was frozen and could not receive heartbeats
             last_tick, last_grace = now, grace
             if reason := self.readiness.unready_reason:
-                self._close_all(f"{reason}: find another one")
+                self._close_all(f"{reason}: connect to another manager")
             cutoff = now - grace
             if grace_start < cutoff and now - last_scan >= grace / CHECKS_PER_GRACE_PERIOD:
                 last_scan = now
                 for session in [session for session in self._sessions.values() if session.last_message_at < cutoff]:
-                    session.close("nothing was heard of the node")
+                    session.close("heartbeat timeout")
 
     def _update_heartbeat_timing(self) -> None:
         self._heartbeat_timing = current_heartbeat_timing(self._store.view(), len(self._sessions))
@@ -325,7 +320,7 @@ class Dispatcher:
             )
         ):
             raise Conflict(
-                f"another machine is node {session.node_id} too: `swarm leave --force` on one of them, then join it again",
+                f"duplicate node ID {session.node_id}: run `swarm leave --force` on one of the two machines, then rejoin it",
                 ("node", session.node_id),
             )
 
@@ -333,23 +328,25 @@ class Dispatcher:
         try:
             frame = await socket.receive(HELLO_TIMEOUT)
         except TimeoutError:
-            raise InvalidArgument(f"no Hello within {HELLO_TIMEOUT:.0f} seconds") from None
+            raise InvalidArgument(f"no Hello message received within {HELLO_TIMEOUT:.0f} seconds") from None
         if frame.type is not WSMsgType.BINARY:
-            raise InvalidArgument("a session begins with a Hello in one binary message")
+            raise InvalidArgument("a session must start with a binary Hello message")
         hello = wire.decode_from_worker(frame.data)
         if not isinstance(hello, wire.Hello):
-            raise InvalidArgument(f"a session begins with Hello, not {type(hello).__name__}")
+            raise InvalidArgument(f"a session must start with a Hello message, not {type(hello).__name__}")
         if hello.protocol != wire.PROTOCOL:
-            raise InvalidArgument(f"the worker speaks protocol {hello.protocol}, this manager {wire.PROTOCOL}")
+            raise InvalidArgument(
+                f"protocol version mismatch: the worker uses {hello.protocol}, this manager uses {wire.PROTOCOL}"
+            )
         if peer is not None and peer.node_id != hello.node_id:
-            raise Forbidden(f"the certificate is that of node {peer.node_id}, not of {hello.node_id}")
+            raise Forbidden(f"certificate belongs to node {peer.node_id}, not {hello.node_id}")
         check_description_size(hello.description)
         await self._check_can_serve(hello.node_id)
         return hello
 
     async def _check_can_serve(self, node_id: str) -> None:
         if reason := self._stop_reason or self.readiness.unready_reason:
-            raise Unavailable(f"{reason}: find another one")
+            raise Unavailable(f"{reason}: connect to another manager")
         if self._store.view().get(Node, node_id) is None:
             await self._store.barrier()
         if self._store.view().get(Node, node_id) is None:

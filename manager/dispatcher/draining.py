@@ -26,7 +26,7 @@ log = structlog.get_logger()
 
 
 class EndpointAcks:
-    """Tracks which endpoint updates one worker was sent and has acknowledged. The callback returns whether there are unsent changes."""
+    """Tracks which endpoint updates one worker was sent and has acknowledged."""
 
     def __init__(self, owes: Callable[[], bool]) -> None:
         self._has_unsent_changes = owes
@@ -100,7 +100,11 @@ class DrainBarrier:
                 await asyncio.gather(*(acks.wait_until_applied() for acks in trackers.values()))
         except TimeoutError:
             late = [node_id for node_id, acks in trackers.items() if acks.is_behind]
-            log.warning("tasks stop though some nodes may lead connections to them", seconds=DRAIN_TIMEOUT, nodes=late)
+            log.warning(
+                "timed out waiting for nodes to apply endpoint changes, stopping tasks anyway",
+                seconds=DRAIN_TIMEOUT,
+                nodes=late,
+            )
         return [node_id for node_id, acks in trackers.items() if not acks.closed]
 
     async def _wait_for_ready_nodes(self) -> None:

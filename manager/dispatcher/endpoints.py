@@ -72,7 +72,6 @@ def build_backend(task: Task | None, network_id: str) -> Backend | None:
 
 
 def endpoints_affected_by_task(before: Task | None, after: Task | None) -> Iterable[str]:
-    """Yield the IDs of the endpoints that a task change affects."""
     task = after or before
     attachments = [a for t in (before, after) if t is not None for a in t.networks_attachments]
     for network_id in dict.fromkeys(a.network_id for a in attachments):
@@ -125,7 +124,6 @@ def _vip(service: Service, network_id: str) -> str:
 
 
 def _aliases(service: Service, network_id: str) -> list[str]:
-    """Return the service's aliases on the network, including its custom container name."""
     template = service.spec.task_template
     custom_name = template.container_spec.container_name if template.container_spec else ""
     attachments = [n for n in (*template.networks, *service.spec.networks) if n.target == network_id]

@@ -40,7 +40,6 @@ class HeartbeatAcks:
         self._awaiting_quorum: deque[tuple[LeaderHeartbeatAck, Mapping[SessionHeartbeat, float]]] = deque()
 
     def record_heartbeat(self, heartbeat: SessionHeartbeat, at: float) -> None:
-        """Record the timestamp of a worker's heartbeat."""
         heartbeat.sent_at = at
         self._pending.add(heartbeat)
 

@@ -37,7 +37,7 @@ CHECKS_PER_GRACE_PERIOD = 20  # scans of all nodes and all sessions
 BATCH_SIZE = 100  # nodes per commit
 FORWARD_TIMEOUT_RATIO = 0.4  # of the grace period; generous, because a busy leader is slow
 FORWARD_FAILURE_RATIO = 0.5  # of the grace period; then workers are sent to another manager
-FORWARD_FAILURE_REASON = "the leader does not hear of this manager's nodes"
+FORWARD_FAILURE_REASON = "this manager cannot forward heartbeats to the leader"
 
 log = structlog.get_logger()
 
@@ -49,14 +49,13 @@ def heartbeat_grace_period(view: View) -> float:
 
 
 class HeartbeatTiming(NamedTuple):
-    """Holds a worker's heartbeat interval, and the response timeout (`silence`) after which it tries another manager, in seconds."""
+    """Holds a worker's heartbeat interval, and the response timeout after which it tries another manager, in seconds."""
 
     heartbeat: float
     silence: float
 
 
 def current_heartbeat_timing(view: View, sessions: int) -> HeartbeatTiming:
-    """Return the heartbeat timing for the workers of a manager that has this many sessions."""
     return compute_heartbeat_timing(heartbeat_grace_period(view), view.count(Node), sessions)
 
 
@@ -108,7 +107,6 @@ class NodeLiveness:
         self._term, self._term_start = 0, 0.0  # current term, and its start by the active clock
 
     def record_local_heartbeat(self, node_id: str) -> None:
-        """Record a heartbeat from one of this manager's sessions."""
         self.record_heartbeats([node_id])
         self._unforwarded.add(node_id)
 
@@ -141,9 +139,9 @@ class NodeLiveness:
     async def run(self) -> None:
         """Forward heartbeats to the leader and, as the leader, detect failed nodes."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._run_forwarder(), name="pass on who was heard")
-            group.create_task(self._run_failure_detector(), name="judge who lives")
-            group.create_task(self.acks.run(), name="know who leads")
+            group.create_task(self._run_forwarder(), name="heartbeat forwarder")
+            group.create_task(self._run_failure_detector(), name="failure detector")
+            group.create_task(self.acks.run(), name="leadership confirmation")
 
     # -- follower
 
@@ -152,7 +150,7 @@ class NodeLiveness:
             try:
                 await self.forward_heartbeats()
             except Unavailable as error:
-                log.debug("who was heard cannot be passed on", reason=error.message)
+                log.debug("failed to forward heartbeats", reason=error.message)
             await asyncio.sleep(
                 min(heartbeat_grace_period(self._store.view()) / HEARTBEATS_PER_GRACE_PERIOD, MIN_HEARTBEAT_INTERVAL)
             )
@@ -208,7 +206,6 @@ class NodeLiveness:
                 await asyncio.sleep(heartbeat_grace_period(self._store.view()) / CHECKS_PER_GRACE_PERIOD)
 
     def restart_grace_period(self) -> None:
-        """Give every node a full grace period, starting now."""
         self._grace_start = self._clock()
 
     async def _check_nodes(self) -> None:

@@ -68,13 +68,13 @@ def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:
         if not await dispatcher.has_other_live_instance(
             request.query.get("node", ""), request.query.get("instance", "")
         ):
-            raise NotFound("no other session of the node is alive here")
+            raise NotFound("no other instance of the node has a live session with this manager")
         return http.empty_response()
 
     async def handle_drain(request: web.Request) -> web.Response:
         revision = request.query.get("revision", "")
         if not (revision.isascii() and revision.isdigit()):
-            raise InvalidArgument(f"revision {revision!r} is not a number")
+            raise InvalidArgument(f"invalid revision {revision!r}: must be a number")
         nodes = await dispatcher.wait_for_local_nodes(int(revision))
         return web.Response(body=msgspec.msgpack.encode(NodeIdList(nodes)), content_type="application/octet-stream")
 
@@ -86,7 +86,7 @@ def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:
         params = msgspec.structs.replace(options, task_id=request.match_info["id"])
         result = dispatcher.open_local_log(request.query.get("node", ""), params)
         if result is None:
-            raise NotFound("the task's node has no session here")
+            raise NotFound("the task's node has no session with this manager")
         return await http.stream_response(request, _frames(result), "application/octet-stream", whole=True)
 
     async def handle_network_check(request: web.Request) -> web.Response:
@@ -96,7 +96,7 @@ def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:
             raise InvalidArgument(f"invalid message: {error}") from None
         report = await dispatcher.check_local_node_network(request.query.get("node", ""), params)
         if report is None:
-            raise NotFound("the node has no session here")
+            raise NotFound("the node has no session with this manager")
         return web.Response(body=wire.encode(report), content_type="application/octet-stream")
 
     async def handle_usage(request: web.Request) -> web.Response:

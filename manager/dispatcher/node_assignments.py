@@ -125,11 +125,9 @@ class NodeAssignments:
         )
 
     def digest(self) -> str:
-        """Return the digest of all assignments sent so far."""
         return assignments_digest(Assignments(**self._sent))
 
     def unsubscribe_all(self) -> None:
-        """Drop all subscriptions at the end of the session."""
         for kind in SUBSCRIBED_KINDS:
             for id in self._sent[kind]:
                 self._subscriptions.unsubscribe(kind, id, self)
@@ -192,10 +190,7 @@ class NodeAssignments:
         return self._subscriptions.endpoint(view, id) if on_network else None
 
     def _desired_peer(self, view: View, id: str) -> Peer | None:
-        """Return the peer unless it is one of the node's own containers, which the node already knows.
-
-        The node's own address is included.
-        """
+        """Return the peer, unless it is one of the node's own containers, which it already knows. Its own address is included."""
         if peers.peer_network_id(id) not in self._sent["networks"]:
             return None
         peer = self._subscriptions.peer(view, id)
@@ -293,7 +288,6 @@ def _blob_assignment(content: RegistryContent | None, node_id: str) -> BlobAssig
 
 
 def _attached_network_ids(view: View, node_id: str) -> frozenset[str]:
-    """Return the IDs of the networks that the node's attached containers use."""
     node = view.get(Node, node_id)
     return frozenset(guest.network_id for guest in node.guests) if node else frozenset()
 

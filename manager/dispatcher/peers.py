@@ -58,7 +58,6 @@ def peer_ids_on_network(view: View, network_id: str) -> Iterator[str]:
 
 
 def peers_affected_by_task(before: Task | None, after: Task | None) -> Iterable[str]:
-    """Return the IDs of the peers that a task change affects."""
     nodes = {task.node_id for task in (before, after) if task is not None}
     return _changed_ids(_task_addresses(before), _task_addresses(after), everything=len(nodes) > 1)
 
@@ -118,7 +117,6 @@ def _task_addresses(task: Task | None) -> dict[str, Sequence[str]]:
 
 
 def _container_names(node: Node | None) -> dict[str, list[str]]:
-    """Return the DNS names of the node's attached containers by peer ID."""
     return (
         {_container_peer_id(node, container): container.names for container in node.guests} if node is not None else {}
     )

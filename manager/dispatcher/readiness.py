@@ -29,9 +29,7 @@ class ManagerReadiness:
         self._failing.pop(reason, None)
 
     def report_failure(self, reason: str, tolerance: float = FAILURE_TOLERANCE) -> None:
-        """Record a failure that makes the manager unready once it has lasted `tolerance` seconds. `reason` is the reason shown to
-        workers.
-        """
+        """Record a failure that makes the manager unready once it has lasted `tolerance` seconds. Workers are shown `reason`."""
         since, _ = self._failing.get(reason, (self._clock(), 0.0))
         self._failing[reason] = since, tolerance
 
@@ -52,7 +50,7 @@ class ManagerReadiness:
         The timeout counts polls instead of seconds. A manager that is busy with its workers is slow at everything, and
         disconnecting them would only make them all reconnect together.
         """
-        reason = "this manager has lost the others"
+        reason = "this manager has lost contact with the quorum"
         barrier = asyncio.ensure_future(self._store.barrier())
         try:
             for _ in range(MAX_PROBE_POLLS):

@@ -41,14 +41,14 @@ class LogStreams:
         """Queue a chunk for its reader. Raises InvalidArgument if the worker exceeds the flow control window."""
         queue = self._open.get(chunk.id)
         if queue is not None and queue.qsize() > LOG_WINDOW:
-            raise InvalidArgument(f"more than {LOG_WINDOW} chunks of one log at once")
+            raise InvalidArgument(f"log stream exceeded the flow control window of {LOG_WINDOW} chunks")
         if queue is not None:
             queue.put_nowait(chunk)
 
     def close(self) -> None:
         """End all open streams with an error, because the session has closed."""
         for id, queue in self._open.items():
-            queue.put_nowait(LogChunk(id=id, end=True, error="the connection to the task's node was lost", lost=True))
+            queue.put_nowait(LogChunk(id=id, end=True, error="lost connection to the task's node", lost=True))
 
     async def read(self, options: LogRequest) -> AsyncGenerator[LogChunk, None]:
         """Yield the chunks of one log, including the final chunk."""
@@ -73,13 +73,11 @@ class LogStreams:
 
 
 def node_unreachable_error(node_id: str) -> Unavailable:
-    return Unavailable(
-        f"node {node_id} is not connected to this manager: its logs cannot be read at the moment", ("node", node_id)
-    )
+    return Unavailable(f"cannot read logs: node {node_id} is not connected to a manager", ("node", node_id))
 
 
 class WorkerRpc(Generic[RequestT, ResponseT]):
-    """Tracks one session's pending requests of one type. `send` delivers a request, and the response timeout is in seconds."""
+    """Tracks one session's pending requests of one type. `timeout` is in seconds."""
 
     def __init__(self, send: Callable[[RequestT], None], patience: float) -> None:
         self._send = send
@@ -96,7 +94,7 @@ class WorkerRpc(Generic[RequestT, ResponseT]):
             async with asyncio.timeout(self._timeout):
                 return await future
         except TimeoutError:
-            raise Unavailable(f"it did not answer within {self._timeout:.0f} seconds") from None
+            raise Unavailable(f"the node did not respond within {self._timeout:.0f} seconds") from None
         finally:
             del self._pending[message.id]
 
@@ -106,7 +104,6 @@ class WorkerRpc(Generic[RequestT, ResponseT]):
             future.set_result(report)
 
     def close(self) -> None:
-        """Fail all pending requests, because the session has closed."""
         for future in self._pending.values():
             if not future.done():
-                future.set_exception(Unavailable("the connection to it was lost"))
+                future.set_exception(Unavailable("lost connection to the node"))

@@ -52,7 +52,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True)
 class SessionContext:
-    """Holds the components that all sessions of a dispatcher share. `rhythm` returns the current heartbeat timing."""
+    """Holds the components that all sessions of a dispatcher share."""
 
     store: Store
     directory: SubscriptionIndex
@@ -69,10 +69,7 @@ class SessionContext:
 
 
 class WorkerSession:
-    """Serves one worker from its Hello until the connection closes.
-
-    `locked` means that the node is a manager whose keys are still locked.
-    """
+    """Serves one worker from its Hello until the connection closes. `locked` marks a manager whose keys are still locked."""
 
     def __init__(
         self, socket: web.WebSocketResponse, hello: wire.Hello, parts: SessionContext, *, locked: bool = False
@@ -116,7 +113,6 @@ class WorkerSession:
         self._wake_writer()
 
     def request_blob_inventory(self) -> None:
-        """Request that the worker report all of its blobs again."""
         self._queue_control(wire.Recount())
 
     def close(self, reason: str) -> None:
@@ -140,7 +136,7 @@ class WorkerSession:
             async with asyncio.TaskGroup() as self._group:
                 group = self._group
                 writer = group.create_task(self._write_loop(), name=f"session of {self.node_id}")
-                startup = group.create_task(self._start(address, admit), name=f"beginning of {self.node_id}'s session")
+                startup = group.create_task(self._start(address, admit), name=f"session startup of {self.node_id}")
                 await self._read_loop()
                 for task in (writer, startup, *self._request_tasks):
                     task.cancel()
@@ -168,16 +164,13 @@ class WorkerSession:
                 await self._context.liveness.register_node(self.node_id, hello, address)
                 self._registered = True
             except (Unavailable, NoSpace) as error:
-                log.warning("a node's session could not be recorded yet", node=self.node_id, reason=error.message)
+                log.warning("failed to register node, will retry", node=self.node_id, reason=error.message)
                 await asyncio.sleep(RETRY_DELAY)
         if self._hello is not hello:
             await self._context.liveness.update_description(self.node_id, self._hello.description)
 
     async def _update_description(self, description: NodeDescription) -> None:
-        """Store a new description.
-
-        Until the node is registered this is deferred, because registration would overwrite it with the older one.
-        """
+        """Store a new description. Before registration this is deferred, because registration would write the older one over it."""
         self._hello = replace(self._hello, description=description)
         if self._registered:
             await self._context.liveness.update_description(self.node_id, description)
@@ -225,7 +218,7 @@ class WorkerSession:
     def _handle_request(self, request: wire.BlobSourceRequest | wire.Drain) -> None:
         """Handle a worker's request in its own task, because the response may depend on another manager and must not block the reader."""
         if len(self._request_tasks) >= MAX_PENDING_REQUESTS:
-            raise InvalidArgument(f"more than {MAX_PENDING_REQUESTS} questions at once")
+            raise InvalidArgument(f"too many pending requests (limit {MAX_PENDING_REQUESTS})")
 
         async def respond() -> None:
             if isinstance(request, wire.BlobSourceRequest):
@@ -234,7 +227,7 @@ class WorkerSession:
                 await self._context.drain.wait_for_cluster()
                 self._queue_control(wire.Drained(id=request.id))
 
-        task = self._group.create_task(respond(), name=f"question of {self.node_id}")
+        task = self._group.create_task(respond(), name=f"request from {self.node_id}")
         self._request_tasks.add(task)
         task.add_done_callback(self._request_tasks.discard)
 

@@ -11,14 +11,13 @@ from common.model import NodeDescription, TaskStatus
 MAX_DESCRIPTION_SIZE = 256 << 10  # bytes; enough for a few thousand labels
 MAX_STATUS_SIZE = 64 << 10  # bytes
 MAX_TEXT_LENGTH = 8 << 10  # characters in a task's error or message
-TRUNCATION_SUFFIX = "… (cut)"
+TRUNCATION_SUFFIX = "… (truncated)"
 
 
 def check_description_size(description: NodeDescription) -> None:
-    """Raise TooLarge if the encoded description exceeds MAX_DESCRIPTION_SIZE."""
     if (size := len(msgspec.msgpack.encode(description))) > MAX_DESCRIPTION_SIZE:
         raise TooLarge(
-            f"the node's description takes {size} bytes, more than {MAX_DESCRIPTION_SIZE}: use fewer or shorter --labels for its daemon"
+            f"node description is {size} bytes, limit is {MAX_DESCRIPTION_SIZE}: start the daemon with fewer or shorter --labels"
         )
 
 
@@ -27,7 +26,7 @@ def truncate_status(status: TaskStatus) -> TaskStatus:
     if len(status.err) > MAX_TEXT_LENGTH or len(status.message) > MAX_TEXT_LENGTH:
         status = replace(status, err=_truncate(status.err), message=_truncate(status.message))
     if len(msgspec.msgpack.encode(status)) > MAX_STATUS_SIZE:
-        raise TooLarge(f"a task's status takes more than {MAX_STATUS_SIZE} bytes")
+        raise TooLarge(f"task status exceeds the limit of {MAX_STATUS_SIZE} bytes")
     return status
 
 

@@ -21,7 +21,7 @@ from manager.store.base import Put, Store, View
 
 log = structlog.get_logger()
 BATCH_SIZE = 500  # tasks per commit
-COMMIT_FAILURE_REASON = "this manager cannot commit what its nodes report"
+COMMIT_FAILURE_REASON = "this manager cannot commit task status updates"
 COMMIT_RETRY_DELAY = 0.5  # seconds, after a commit fails for lack of quorum or disk space
 
 
@@ -79,7 +79,6 @@ class StatusWriter:
                 self._record_failures(changes)
 
     def _record_failures(self, changes: Sequence[Put]) -> None:
-        """Log and count the tasks that failed."""
         failed = (task for task in (put.object for put in changes) if isinstance(task, Task) and _has_failed(task))
         for task in failed:
             self.failed_task_counts[task.service_id] += 1

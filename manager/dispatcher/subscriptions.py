@@ -46,10 +46,7 @@ class Subscriber(Protocol):
 
 
 class SubscriptionIndex:
-    """Marks changed objects as dirty for the nodes that need them.
-
-    `reveal` decrypts a secret for a worker. `unseal` decrypts data stored in another object, given that object's ID.
-    """
+    """Marks changed objects as dirty for the nodes that need them. `unseal` decrypts data stored in an object, given its ID."""
 
     def __init__(
         self,
@@ -69,7 +66,7 @@ class SubscriptionIndex:
     def register(self, subscriber: Subscriber) -> None:
         """Register `subscriber` for its node, and close the node's previous session."""
         if (previous := self._nodes.get(subscriber.node_id)) is not None:
-            previous.close("the node began a new session")
+            previous.close("the node opened a new session")
         self._nodes[subscriber.node_id] = subscriber
 
     def unregister(self, subscriber: Subscriber) -> None:
@@ -90,19 +87,16 @@ class SubscriptionIndex:
             del self._subscribers[kind, id]
 
     def endpoint(self, view: View, id: str) -> ServiceEndpoint | None:
-        """Return a service endpoint, which is cached for all nodes until it changes."""
         if id not in self._endpoints:
             self._endpoints[id] = endpoints.build_endpoint(view, id)
         return self._endpoints[id]
 
     def peer(self, view: View, id: str) -> Peer | None:
-        """Return a peer, which is cached for all nodes until it changes."""
         if id not in self._peers:
             self._peers[id] = peers.build_peer(view, id)
         return self._peers[id]
 
     def proxy_settings(self, view: View) -> WebSettings | None:
-        """Return the proxy settings, which are cached for all nodes until they change."""
         if not self._proxy_settings:
             self._proxy_settings.append(proxy_config.build_proxy_settings(view, self.reveal))
         return self._proxy_settings[0]

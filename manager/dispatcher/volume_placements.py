@@ -28,7 +28,6 @@ def placement_for_node(view: View, id: str, node_id: str) -> VolumeHome | None:
 
 
 def affected_nodes(change: ObjectChange) -> set[str]:
-    """Return the IDs of the nodes that a placement change may affect."""
     return {
         id
         for placement in (change.before, change.after)

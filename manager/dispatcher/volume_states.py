@@ -43,7 +43,7 @@ class VolumeStateWriter:
         self._urgent = asyncio.Event()  # skips the batch delay: services are down until a handover is recorded
 
     def put(self, node_id: str, states: Mapping[str, VolumeState], *, whole: bool) -> None:
-        """Queue a node's states. With `whole`, the report is complete, so the node has no data for any other volume."""
+        """Queue a node's states. A `complete` report implies that the node has no data for any other volume."""
         view = self._store.view()
         previous = [p for p in view.find(VolumeHome, "node", node_id) if node_id in p.states] if whole else []
         reported = {

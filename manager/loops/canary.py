@@ -40,7 +40,11 @@ def _await_quiet_period(view: View, service: Service, rollout: Rollout, quiet: i
     if deadline and deadline <= view.now:
         yield Put(promote_canary(service, view.now))
         return
-    outlook = f"follow at {deadline:%Y-%m-%d %H:%M:%S} UTC, unless it fails" if deadline else "wait until it runs"
+    outlook = (
+        f"will be updated at {deadline:%Y-%m-%d %H:%M:%S} UTC unless the canary fails"
+        if deadline
+        else "are waiting for the canary to start"
+    )
     assert service.update_status is not None
     status = replace(service.update_status, message=_progress_message(rollout, outlook) + rollout.failure_summary)
     if status != service.update_status:
@@ -50,12 +54,12 @@ def _await_quiet_period(view: View, service: Service, rollout: Rollout, quiet: i
 
 
 def _approval_message(service: Service, rollout: Rollout) -> str:
-    step = f"wait for approval: shoal service approve {service.spec.name}"
+    step = f"are waiting for approval: shoal service approve {service.spec.name}"
     return _progress_message(rollout, step) + rollout.failure_summary
 
 
 def _progress_message(rollout: Rollout, outlook: str) -> str:
     count = len(rollout.canary_slots)
     return (
-        f"{count} of {len(rollout.slots)} tasks {'has' if count == 1 else 'have'} the new version, the others {outlook}"
+        f"{count} of {len(rollout.slots)} tasks {'has' if count == 1 else 'have'} the new version; the rest {outlook}"
     )

@@ -36,7 +36,7 @@ class LoopDriver:
         """Run the loops during every leadership term, until canceled. Raises LoopError if a loop fails."""
         while True:
             await self._store.wait_for_leadership(True)
-            log.info("leading")
+            log.info("acquired leadership")
             self._queue = WorkQueue(self._loops)
             leading = asyncio.ensure_future(LeaderTerm(self._store, self._queue).run())
             ended = asyncio.ensure_future(self._store.wait_for_leadership(False))
@@ -49,7 +49,7 @@ class LoopDriver:
                 self._queue = None
             if not leading.cancelled():
                 leading.result()
-            log.info("not leading any more")
+            log.info("lost leadership")
 
 
 class LeaderTerm:
@@ -97,7 +97,7 @@ class LeaderTerm:
         except VersionConflict:
             self._queue.retry(batch)
         except (Unavailable, NoSpace) as error:
-            log.warning("the store cannot commit changes, trying again", reason=error.message)
+            log.warning("failed to commit changes, retrying", reason=error.message)
             self._queue.retry(batch)
             await asyncio.sleep(RETRY_DELAY)
         except TooLarge:

@@ -30,14 +30,20 @@ def check_transition(change: ObjectChange) -> list[str]:
     before, after = change.before, change.after
     if isinstance(before, VolumeHome) and isinstance(after, VolumeHome):
         valid = after.number > before.number or (after.number, after.node_id) == (before.number, before.node_id)
-        return [] if valid else [f"volume {after.spec.name} has another home with number {after.number}"]
+        return (
+            []
+            if valid
+            else [f"volume {after.spec.name} changed its primary or epoch without advancing the epoch ({after.number})"]
+        )
     if not isinstance(before, Task) or not isinstance(after, Task):
         return []
     violations = []
     if after.status.state.order < before.status.state.order:
-        violations.append(f"task {after.id} went back from {before.status.state} to {after.status.state}")
+        violations.append(f"task {after.id} regressed from {before.status.state} to {after.status.state}")
     if after.desired_state.order < before.desired_state.order:
-        violations.append(f"task {after.id} is wanted {after.desired_state} after {before.desired_state}")
+        violations.append(
+            f"desired state of task {after.id} regressed from {before.desired_state} to {after.desired_state}"
+        )
     if before.node_id and after.node_id != before.node_id:
         violations.append(f"task {after.id} moved from {before.node_id} to {after.node_id}")
     return violations
@@ -63,7 +69,7 @@ def _check_addresses(view: View) -> Iterator[str]:
             counts.update(
                 (a.network_id, address_to_int(text)) for a in task.networks_attachments for text in a.addresses
             )
-    yield from (f"address {address} is taken {count} times" for address, count in counts.items() if count > 1)
+    yield from (f"address {address} is allocated {count} times" for address, count in counts.items() if count > 1)
 
 
 def _check_ingress_ports(view: View) -> Iterator[str]:
@@ -83,8 +89,8 @@ def _check_node_resources(view: View) -> Iterator[str]:
 def _check_task_assignment(view: View) -> Iterator[str]:
     for task in view.all(Task):
         if task.status.state.order >= TaskState.ASSIGNED.order and not task.node_id:
-            yield f"task {task.id} is {task.status.state} on no node"
+            yield f"task {task.id} is {task.status.state} but has no node"
 
 
 def _check_unique(label: str, keys: Iterable[tuple[str, int]]) -> Iterator[str]:
-    yield from (f"{label} {key} is taken {count} times" for key, count in Counter(keys).items() if count > 1)
+    yield from (f"{label} {key} is allocated {count} times" for key, count in Counter(keys).items() if count > 1)

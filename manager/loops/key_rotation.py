@@ -118,7 +118,6 @@ def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
 
 
 def _reencrypt_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:
-    """Return the cluster with its own secrets encrypted with `key`."""
     rotation = cluster.root_rotation
     secrets = {
         role: vault.reseal(tokens.join_secret_seal_id(role), getattr(cluster.join_secrets, role), key)

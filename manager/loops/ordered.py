@@ -70,7 +70,6 @@ def _awaits_eviction(view: View, service: Service, task: Task) -> bool:
 
 
 def task_came_up(change: ObjectChange) -> bool:
-    """Return whether the task has just come up, which may unblock other tasks."""
     before, after = change.before, change.after
     return (
         isinstance(before, Task)

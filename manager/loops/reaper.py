@@ -90,10 +90,7 @@ def _reap_slot(view: View, slot: str) -> Iterator[Change]:
 
 
 def _excess_history(view: View, tasks: list[Task]) -> list[Task]:
-    """Return the finished tasks that exceed the limit, oldest first.
-
-    The newest task is kept, because it shows whether the slot is done.
-    """
+    """Return the finished tasks over the limit, oldest first. The newest is kept: it shows whether the slot is done."""
     dead = [
         task
         for task in tasks[:-1]

@@ -102,14 +102,11 @@ class ReplicatedServiceLoop:
 
 
 def _has_stopping_task(view: View, tasks: Iterable[Task]) -> bool:
-    """Return whether a previous task of the slot is still stopping."""
     return not all(is_task_stopped(view, task) for task in tasks)
 
 
 def _surplus_slots(service: Service, filled: Slots, done: Slots, desired: int) -> list[int]:
-    """Return the slots to scale down: finished ones first, then those not running, then those on the busiest nodes, highest
-    number first.
-    """
+    """Return the slots to remove: finished, then not running, then those on the busiest nodes, highest number first."""
     finished_first = sorted(done, reverse=True)[: max(len(filled) + len(done) - desired, 0)]
     ranked = _rank_slots(filled)
     if requires_approval(service):  # keep one slot with the approved version

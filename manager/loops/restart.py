@@ -116,7 +116,6 @@ def _successor_version(service: Service, task: Task) -> Version | None:
 
 
 def _active_run(service: Service, task: Task) -> JobRun | None:
-    """Return the job run that the task belongs to, if that run is still in progress."""
     number = task.job_iteration.index if task.job_iteration else None
     return next((run for run in active_runs(service) if run.number == number), None)
 
@@ -178,7 +177,6 @@ def _tasks_awaiting_eviction(view: View, service_id: str) -> Iterator[Task]:
 
 
 def _was_unblocked(change: ObjectChange) -> bool:
-    """Return whether the service stopped waiting for its dependencies or is no longer one-by-one."""
     before, after = change.before, change.after
     if not isinstance(before, Service) or not isinstance(after, Service):
         return False

@@ -1,6 +1,4 @@
-"""Computes the delay before a slot's next task: the restart policy's delay, with exponential backoff while its tasks keep
-failing to start.
-"""
+"""Computes the restart delay of a slot's next task, with exponential backoff while its tasks keep failing to start."""
 
 from __future__ import annotations
 

@@ -39,9 +39,8 @@ MAX_START_FIRST_ATTEMPTS = 3  # failures before the old task is stopped first in
 
 class SlotProgress(msgspec.Struct, frozen=True):
     """Holds one slot's state during an update.
-
-    `old` and `new` are its live tasks by version. `recent` holds the current-version tasks created during this update, oldest
-    first. `homeless_since` is when the new task became unschedulable with no stopping task left to wait for.
+    `old` and `new` are its live tasks by version. `recent` holds the current-version tasks created during this update, oldest first.
+    `unschedulable_since` is set only once no stopping task is left to wait for.
     """
 
     number: int
@@ -107,10 +106,7 @@ class Rollout:
         return slots if self._canary_state is None else self._select_canary_slots(slots)
 
     def _select_canary_slots(self, outdated: list[SlotProgress]) -> list[SlotProgress]:
-        """Select the canary slots from `outdated`.
-
-        Slots of an earlier canary are always included, because their version was never approved.
-        """
+        """Select the canary slots. Those of an earlier canary are always included: their version was never approved."""
         size = self._canary.tasks
         if requires_approval(self._service):
             size = min(size, len(self.slots) - 1)  # one slot keeps the approved version
@@ -137,7 +133,6 @@ class Rollout:
 
     @cached_property
     def unschedulable_slots(self) -> list[SlotProgress]:
-        """The slots whose new task fits on no node."""
         return [slot for slot in self.slots if self._is_unschedulable(slot)]
 
     @property
@@ -147,12 +142,12 @@ class Rollout:
 
     @property
     def failure_summary(self) -> str:
-        """A suffix for the status message that lists unschedulable and failed tasks."""
+        """A suffix for the status message."""
         text = ""
         if unschedulable := self.unschedulable_slots:
-            text += f"; tasks that no node takes: {len(unschedulable)}: {unschedulable[0].new[-1].status.err}"
+            text += f"; unschedulable tasks: {len(unschedulable)}: {unschedulable[0].new[-1].status.err}"
         if failing := self.failing_slots:
-            text += f"; tasks that failed: {len(failing)}: {failing[0].failures[-1].status.err}"
+            text += f"; failed tasks: {len(failing)}: {failing[0].failures[-1].status.err}"
         return text
 
     @property
@@ -242,10 +237,7 @@ class Rollout:
         return max(filter(None, (pending_deadline(at, monitor, self._view.now) for at in done)), default=None)
 
     def failure_over_threshold(self) -> Task | None:
-        """Return the latest failed task if `max_failure_ratio` is exceeded.
-
-        An unschedulable task counts as failed while the old one is running.
-        """
+        """Return the latest failed task if `max_failure_ratio` is exceeded. Tasks in `blocked_slots` count as failed."""
         failed = [slot.failures[-1] for slot in self.slots if slot.has_failed]
         failed += [slot.new[-1] for slot in self.blocked_slots if not slot.has_failed]
         too_many = len(failed) > self.config.max_failure_ratio * len(self.slots)
@@ -270,10 +262,7 @@ class Rollout:
         return max(new[-1].created_at, self._last_stopped_at) if self._last_stopped_at else None
 
     def _was_evicted(self, task: Task, recent: list[Task]) -> bool:
-        """Return whether a canary task was replaced before it exited, for example after node loss.
-
-        Its exit then does not reflect on its version.
-        """
+        """Return whether a canary task was replaced before it exited (as after node loss), so its version is not to blame."""
         if self._canary_state is None or should_run(task):
             return False
         later = (other for other in recent if other.created_at > task.created_at)
@@ -327,5 +316,4 @@ def _is_running(task: Task) -> bool:
 
 
 def _is_unhealthy(task: Task) -> bool:
-    """Return whether the task is still running although its health check fails."""
     return _is_running(task) and UNHEALTHY_ERROR in task.status.err

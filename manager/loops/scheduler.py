@@ -108,10 +108,7 @@ class Scheduler:
         return result
 
     def _node_loads(self, view: View) -> tuple[list[NodeLoad], list[NodeLoad]]:
-        """Return the loads of all nodes and of the schedulable nodes.
-
-        Both lists are cached until a node changes, and a pass reorders the second.
-        """
+        """Return the loads of all nodes and of the schedulable ones. Both are cached; a pass reorders the second."""
         loads = self._usage.node_loads(view)
         if loads is not self._cached_loads[0]:
             self._cached_loads = loads, sorted(filter(is_schedulable, loads), key=lambda load: load.node.id)

@@ -85,7 +85,7 @@ def _start_due_run(service: Service, schedule: Schedule, now: datetime) -> Servi
     if service.stopped:
         return service
     late = schedule.start_deadline and now - due > timedelta_from_ns(schedule.start_deadline)
-    if reason := "no manager was there in time" if late else run_blocked_reason(service):
+    if reason := "the start deadline was missed" if late else run_blocked_reason(service):
         return _with_job_status(service, runs=record_skipped_run(list_runs(service), due, reason))
     return start_run(service, now, due)
 

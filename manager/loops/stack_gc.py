@@ -64,7 +64,6 @@ class StackGarbageCollector:
 
 
 def _relevant_node_fields(node: Node) -> object:
-    """Return the node fields whose change may allow a deletion."""
     return node.guests, node.description.removed_volumes
 
 

@@ -49,8 +49,7 @@ REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on r
 
 class VolumePlacementLoop:
     """Keys are "home:<placement id>", "service:<id>", "node:<id>", and "volume:<name>" for a volume removal request.
-
-    The callback returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
+    `heartbeat_age` returns the seconds for which the leader is certain to have received no heartbeat from a node. Wall clocks can be
     changed, so they cannot be used for this.
     """
 
@@ -180,7 +179,6 @@ class VolumePlacementLoop:
 
 
 def _relevant_node_fields(node: object) -> object:
-    """Return the node fields that affect volume placement."""
     if not isinstance(node, Node):
         return None
     description = node.description

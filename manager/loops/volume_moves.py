@@ -78,17 +78,15 @@ def advance_move(view: View, placement: VolumeHome, blockers: Sequence[VolumeHom
     group = [placement, *blockers]
     target = view.get(Node, placement.moving)
     if target is None or target.spec.availability != "active":
-        return abort_move(view, placement, "the node takes no tasks any more")
+        return abort_move(view, placement, "the node no longer accepts tasks")
     if placement.closed and all(_is_handed_over(p) for p in group if p.closed):
         return promote_replica(placement, placement.moving)
     if not can_host_volumes(target):  # it may come back
         return replace(placement, closed=False, since=view.now) if placement.closed else placement
     if placement.closed and view.now >= placement.since + CUTOVER_TIMEOUT:
-        return abort_move(
-            view, placement, _replication_error(placement) or "the rest of the data did not arrive in time"
-        )
+        return abort_move(view, placement, _replication_error(placement) or "the final sync timed out")
     if held_back := next((p for p in group if _is_backing_off(view, p)), None):
-        return abort_move(view, placement, f"volume {held_back.spec.name}, which has to go along, stays")
+        return abort_move(view, placement, f"colocated volume {held_back.spec.name} could not be moved")
     if not placement.closed and all(_can_cut_over(view, p) for p in group):
         return replace(placement, closed=True, closing=placement.closing + 1, since=view.now)
     return placement
@@ -111,7 +109,7 @@ def promote_replica(placement: VolumeHome, node_id: str) -> VolumeHome:
 
 def abort_move(view: View, placement: VolumeHome, reason: str) -> VolumeHome:
     node = view.get(Node, placement.moving)
-    note = f"the move to {f'node {node_name(node)}' if node else 'a node that was removed'} was given up: {reason}"
+    note = f"the move to {f'node {node_name(node)}' if node else 'a removed node'} was aborted: {reason}"
     return replace(placement, moving="", closed=False, since=view.now, note=note)
 
 

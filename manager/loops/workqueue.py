@@ -56,7 +56,6 @@ class WorkQueue:
 
     @property
     def wake_at(self) -> datetime | None:
-        """When the earliest timer fires."""
         return self._timer_heap[0][0] if self._timer_heap else None
 
     def next_batch(self, view: View) -> Batch | None:
@@ -70,11 +69,9 @@ class WorkQueue:
         return None
 
     def backlog(self) -> dict[str, int]:
-        """Return the number of queued keys per loop."""
         return {loop.name: len(queue) for loop, queue in zip(self._loops, self._keys, strict=True)}
 
     def retry(self, batch: Batch) -> None:
-        """Requeue the keys of a batch that was not committed."""
         self._enqueue(batch.loop, batch.keys)
 
     def _enqueue(self, number: int, keys: Iterable[str]) -> None:

@@ -64,8 +64,8 @@ def check_tag_ownership(view: View, request: PutManifest) -> None:
             continue
         if (owner := view.get(Node, tag.node)) is not None:
             raise Forbidden(
-                f"{request.repository}:{name} was pushed on node {node_name(owner)}, and this one is no manager: "
-                "push on that node or on a manager, or choose another tag",
+                f"{request.repository}:{name} was pushed from node {node_name(owner)} and cannot be overwritten by "
+                "another worker: push from that node or a manager, or use another tag",
                 ("node", request.node_id),
             )
 

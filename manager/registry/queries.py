@@ -51,7 +51,6 @@ def find_blob(view: View, request: FindBlob) -> FoundBlob:
 
 
 def repository_exists(view: View, repository: str) -> bool:
-    """Return whether the repository contains any blob, manifest or tag."""
     return bool(
         view.find(RegistryBlob, "repository", repository)
         or view.find(RegistryManifest, "repository", repository)

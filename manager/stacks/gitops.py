@@ -24,11 +24,11 @@ _INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
 def validate_gitops_settings(source: GitOpsSource) -> GitOpsSource:
     """Validate and normalize GitOps settings. Raises InvalidArgument."""
     if not source.branch.isprintable() or _INVALID_BRANCH_CHARS & {*source.branch}:
-        raise InvalidArgument(f"invalid branch {source.branch!r}: give the name of a branch, as main")
+        raise InvalidArgument(f"invalid branch {source.branch!r}: specify a branch name, such as main")
     if not source.path.strip("/") or "\0" in source.path:
-        raise InvalidArgument(f"invalid path {source.path!r}: give that of the compose file in the repository")
+        raise InvalidArgument(f"invalid path {source.path!r}: specify the path of the compose file in the repository")
     if source.every < SECOND:
-        raise InvalidArgument("a repository can be asked once a second at most")
+        raise InvalidArgument("the polling interval must be at least 1s")
     return replace(source, url=normalize_git_url(source.url))
 
 
@@ -47,7 +47,7 @@ def disable_sync(view: View, name: str) -> list[Change]:
     """Disable GitOps sync, and delete the stack record if it has no revisions. Raises NotFound."""
     stack = find_stack(view, name)
     if stack is None or stack.follow is None:
-        raise NotFound(f"stack {name} follows no repository", ("stack", name))
+        raise NotFound(f"stack {name} does not follow a repository", ("stack", name))
     unsynced = replace(stack, follow=None, commit="", trouble="", hosts="", accounts=b"")
     return [Put(unsynced) if stack.revisions else Delete(stack)]
 
@@ -56,7 +56,9 @@ def repository_secret(view: View, source: GitOpsSource) -> Secret:
     """Return the secret used to access the repository. Raises NotFound."""
     secret = next(iter(view.find(Secret, "name", source.secret.lower())), None)
     if secret is None:
-        raise NotFound(f"secret {source.secret} is not there: create it by `shoal secret create {source.secret} FILE`")
+        raise NotFound(
+            f"secret {source.secret} does not exist: create it with `shoal secret create {source.secret} FILE`"
+        )
     return secret
 
 

@@ -37,7 +37,7 @@ def keep_legacy_services(view: View, prepared: PreparedDeployment) -> PreparedDe
     services = deployment.project["services"]
     deployment = replace(deployment, project={**deployment.project, "services": {**services, **unchanged}}, before={})
     prepared = prepare_deployment(name, deployment)._replace(spared=prepared.spared)
-    note = "kept as an earlier release read them, until they change in the file"
+    note = "keeping the behavior of the previous release until the definition changes in the compose file"
     prepared.found.notes.append(f"services {', '.join(sorted(unchanged))}: {note}")
     return prepared
 

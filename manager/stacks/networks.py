@@ -35,14 +35,14 @@ def plan_network(view: View, key: str, request: dict[str, Any], id: str, keep: b
     stack, owner = (labels.get(STACK_LABEL, "") for labels in (spec.labels, existing.spec.labels))
     if owner not in ("", stack) and spec.name.startswith(f"{stack}_"):
         raise ComposeError(
-            f"networks.{key}", f"network {spec.name} is stack {owner}'s: remove it, or give yours another name"
+            f"networks.{key}", f"network {spec.name} belongs to stack {owner}: remove it or choose another name"
         )
     if not keep and (changed := diff_structs(_comparable_settings(existing.spec), _comparable_settings(spec))):
         summary = ", ".join(f"{field.name} {field.old or 'none'} → {field.new or 'none'}" for field in changed)
         raise ComposeError(
             f"networks.{key}",
-            f"network {spec.name} is there with other settings ({summary}), which cannot change while services are on it: "
-            "give it another name, or take the stack down first",
+            f"network {spec.name} already exists with different settings ({summary}) that cannot be changed in "
+            "place: choose another name or remove the stack first",
         )
     labels = diff_structs(NetworkSpec(name="", labels=existing.spec.labels), NetworkSpec(name="", labels=spec.labels))
     if not labels and not existing.pending_delete:

@@ -27,12 +27,14 @@ def select_services(view: View, prepared: PreparedDeployment) -> PreparedDeploym
     """
     name, deployment, translated, specs, *_ = prepared
     if missing := [key for key in deployment.only if key not in deployment.project["services"]]:
-        raise InvalidArgument(f"the project has no service {missing[0]}")
+        raise InvalidArgument(f"service {missing[0]} is not defined in the project")
     if deployment.project["services"].keys() <= {*deployment.only}:
         return prepared
     stack = find_stack(view, name)
     if view.find(Service, "stack", name) and not (stack and stack.revisions):
-        raise Conflict(f"stack {name} has no revisions: deploy it once without naming services, then name some")
+        raise Conflict(
+            f"stack {name} has no revisions: deploy the whole stack once before deploying individual services"
+        )
     services = _select_keys(deployment.project["services"], deployment.only)
     used = {section: _referenced_names(services.values(), section) for section in _RESOURCE_SECTIONS}
     project = {
@@ -96,7 +98,6 @@ def _content_keys(project: Mapping[str, Mapping[str, Any]]) -> set[str]:
 
 
 def _referenced_names(services: Iterable[dict[str, Any]], section: str) -> set[str]:
-    """Return the names that the services reference in a section of the project."""
     names = set()
     for service in services:
         default = ("default",) if section == "networks" and not local_network_mode(service) else ()

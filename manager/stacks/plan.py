@@ -12,10 +12,8 @@ from manager.stacks.spec_diff import FieldChange
 
 class PlanStep(Spec, frozen=True, kw_only=True):
     """The planned action for one object: create, update, remove or keep.
-
-    `key` is its location in the compose file, such as "services.web". `restarts` is the number of running tasks replaced because
-    of the fields in `why`; for a kept service, it is the number of finished tasks that run again. `first` is the number of canary
-    tasks. `trouble` explains why some new tasks cannot currently be scheduled.
+    `key` is its location in the compose file, such as "services.web". `restarts` is the number of running tasks replaced because of
+    the fields in `restart_causes`; for a kept service, it is the number of finished tasks that run again.
     """
 
     kind: str

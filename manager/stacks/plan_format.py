@@ -58,7 +58,6 @@ def describe_registry_credentials(view: View, old: Service | None, new: Service)
 
 
 def collapse_volume_fields(names: Iterable[str]) -> list[str]:
-    """Return the field names with all volume fields collapsed into "volumes"."""
     short = ("volumes" if name.startswith("volumes.") else name for name in names)
     return [*dict.fromkeys(short)]
 

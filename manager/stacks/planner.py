@@ -67,7 +67,10 @@ def plan_deploy(
         for text in traefik_label_warnings(view, spec)
     ]
     if outdated := find_outdated_manager(view, CONTAINER_EXTENSIONS[0]):
-        notes = [*notes, f"manager {outdated} is of an earlier release, which knows no revisions: none is kept"]
+        notes = [
+            *notes,
+            f"manager {outdated} runs an older release that does not support revisions: no revision is recorded",
+        ]
         revised = stack
     if revised is not stack:
         planner.changes.append(Put(revised))
@@ -102,7 +105,7 @@ class _DeployPlanner:
         self._remove_orphans(Config, translated.configs.values())
 
     def _plan_object(self, location: str, make: Callable[..., ObjectPlan], *args: Any) -> None:
-        """Plan one object with `make`. Record a failure as an error at location `location` in the compose file."""
+        """Plan one object with `make`. Record a failure as an error at `location` in the compose file."""
         try:
             plan = make(*args)
         except (NotFound, MissingReference) as error:

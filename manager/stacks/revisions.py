@@ -19,7 +19,7 @@ def find_stack(view: View, name: str) -> Stack | None:
     """Return the stack named `name`, if any. Raises Conflict if an existing name differs from it only in case."""
     stack = next(iter(view.find(Stack, "name", name.lower())), None)
     if stack is not None and stack.spec.name != name:
-        raise Conflict(f"stack {stack.spec.name} is there: choose a name that differs in more than case from it")
+        raise Conflict(f"stack {stack.spec.name} already exists: stack names must differ by more than case")
     return stack
 
 
@@ -55,17 +55,15 @@ def _trim_history(stack: Stack) -> Stack:
 
 
 def get_revision(stack: Stack, number: int) -> Revision:
-    """Return a retained revision by number. Raises NotFound."""
     match = next((revision for revision in stack.revisions if revision.number == number), None)
     if match is None:
         retained = ", ".join(str(revision.number) for revision in stack.revisions)
         label = f"revision {number}" if number else "earlier revision"
-        raise NotFound(f"stack {stack.spec.name} has no {label}: kept are {retained}", ("stack", stack.id))
+        raise NotFound(f"stack {stack.spec.name} has no {label} (available revisions: {retained})", ("stack", stack.id))
     return match
 
 
 def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by: str) -> Deployment:
-    """Return the deployment that recreates a revision."""
     contents: Mapping[str, bytes] = {
         path: vault.unseal(content_seal_id(stack, key), stack.contents[key]) for path, key in revision.contents.items()
     }

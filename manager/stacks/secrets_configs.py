@@ -29,7 +29,7 @@ _MAX_NAME_LENGTH = 64
 
 
 class FileKind(NamedTuple):
-    """The differences between secrets and configs. `sealed` prepares a spec for storage, and `data` returns an object's plaintext."""
+    """The differences between secrets and configs. `seal` prepares a spec for storage; `data` returns the plaintext."""
 
     name: str
     of: type[Any]
@@ -72,8 +72,8 @@ def plan_secret_or_config(
         if existing.spec.labels.get(STACK_LABEL) != stack:
             raise ComposeError(
                 f"{kind.name}s.{key}",
-                f"{kind.name} {spec.name} is there with other content, and is not this stack's: name another one, "
-                "or declare it as external",
+                f"{kind.name} {spec.name} already exists with different content and does not belong to this stack: "
+                "choose another name or declare it as external",
             )
         changed = FieldChange(name="content", old="old content", new="new content")
         return ObjectPlan(replace(step, action="update", fields=[changed]), (Put(mark_superseded(existing)), new))

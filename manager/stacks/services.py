@@ -56,11 +56,7 @@ class VolumeMismatch(ComposeError):
 
 
 class DesiredService(NamedTuple):
-    """A service as the compose file defines it.
-
-    `spec` references objects by name instead of ID. `account` is an X-Registry-Auth header, or "". `renews` is
-    Deployment.renew_volumes.
-    """
+    """A service as the compose file defines it. `spec` uses names, not IDs; `registry_auth` is an X-Registry-Auth header."""
 
     key: str
     spec: ServiceSpec
@@ -92,7 +88,7 @@ def plan_service(
         shown = [*describe_new_service(service.spec, fields), *describe_registry_credentials(view, None, service)]
         return ObjectPlan(replace(step, action="create", fields=fields, shown=shown), (Put(service),))
     if existing.spec.labels.get(STACK_LABEL) != stack:
-        raise ComposeError(step.key, f"service {spec.name} is there already, and is not this stack's")
+        raise ComposeError(step.key, f"service {spec.name} already exists and does not belong to this stack")
     if existing.pending_delete:
         raise ComposeError(step.key, f"service {spec.name} is still being removed: try again in a moment")
     forced = existing.spec.task_template.force_update
@@ -118,7 +114,7 @@ def plan_service(
     ]
     if stuck and existing.update_status:
         fields.append(
-            FieldChange(name="update", old=summarize_update_failure(existing.update_status.message), new="goes on")
+            FieldChange(name="update", old=summarize_update_failure(existing.update_status.message), new="resumed")
         )
     shown = [
         *describe_changed_service(existing.spec, updated.spec, fields),
@@ -147,7 +143,6 @@ def _without_markers(spec: ServiceSpec) -> ServiceSpec:
 
 
 def _resolve_file_references(view: View, desired: DesiredService, spec: ServiceSpec) -> ServiceSpec:
-    """Return `spec` with the IDs of its secrets and configs filled in."""
     container = spec.task_template.container_spec or ContainerSpec()
     secrets = [replace(r, secret_id=_resolve_id(view, Secret, r.secret_name, desired.key)) for r in container.secrets]
     configs = [replace(r, config_id=_resolve_id(view, Config, r.config_name, desired.key)) for r in container.configs]
@@ -160,7 +155,8 @@ def _resolve_id(view: View, kind: type[Any], name: str, service: str) -> str:
     if obj is None:
         noun = kind_noun(kind)
         raise MissingReference(
-            f"services.{service}.{noun}s", f"{noun} {name} is not there: create it by `shoal {noun} create {name} FILE`"
+            f"services.{service}.{noun}s",
+            f"{noun} {name} does not exist: create it with `shoal {noun} create {name} FILE`",
         )
     return str(obj.id)
 
@@ -175,7 +171,7 @@ def _check_external_volumes(view: View, desired: DesiredService) -> None:
         holders = [node for node in view.all(Node) if ExternalVolumeFilter([name]).check(NodeLoad(node))]
         if not any(node_allows(node, template) for node in holders):
             where = ", ".join(map(node_name, holders))
-            detail = f" where the service may run: it is on {where}" if holders else ""
+            detail = f" on any node that can run the service: it exists on {where}" if holders else ""
             raise VolumeMismatch(f"services.{desired.key}.volumes", f'external volume "{name}" not found{detail}')
 
 
@@ -193,13 +189,12 @@ def _check_driver_options(view: View, desired: DesiredService, existing: Service
         if conflicts := [node_name(node) for node in others if node_allows(node, template)]:
             raise VolumeMismatch(
                 f"services.{desired.key}.volumes",
-                f"volume {name} is there with other driver_opts (on {', '.join(conflicts)}), which cannot change: "
-                f"give it another name, or remove it first, with what is in it (`shoal down`, `docker volume rm {name}`)",
+                f"volume {name} already exists on {', '.join(conflicts)} with different driver_opts, which cannot be changed: choose "
+                f"another name, or delete the volume and its data first (`shoal down`, `docker volume rm {name}`)",
             )
 
 
 def _has_different_options(node: Node, volume: str, fingerprint: str) -> bool:
-    """Return whether the node has the volume with driver options whose fingerprint differs from `fingerprint`."""
     marks, volumes = node.description.volume_marks, node.description.volumes
     return marks is not None and volume in (volumes or ()) and marks.get(volume, "") != fingerprint
 
@@ -227,7 +222,6 @@ def _pin_image(spec: ServiceSpec, image: PinnedImage, existing: Service | None) 
 
 
 def _image_name(service: Service) -> str:
-    """Return the service's image name without its digest."""
     container = service.spec.task_template.container_spec or ContainerSpec()
     return parse_reference(container.image)._replace(digest="").with_default_tag().familiar
 
@@ -236,7 +230,7 @@ def _with_restarts(view: View, step: PlanStep, old: Service, new: Service) -> Pl
     """Add the number of tasks that the update replaces, and the fields that cause it, to `step`."""
     tasks = sum(map(should_run, view.find(Task, "service", old.id)))
     if is_job(new):
-        return step if new.spec.schedule else replace(step, restarts=tasks, why=["a changed job runs again"])
+        return step if new.spec.schedule else replace(step, restarts=tasks, why=["updating a job reruns it"])
     before, after = (without_placement(service.spec.task_template) for service in (old, new))
     causes = [
         field.name

@@ -96,7 +96,6 @@ def diff_structs(old: msgspec.Struct, new: msgspec.Struct) -> list[FieldChange]:
 
 
 def _with_network_names(view: View, spec: ServiceSpec) -> dict[str, Any]:
-    """Convert a spec to a dict, with network names instead of IDs."""
     raw: dict[str, Any] = msgspec.to_builtins(spec)
     for attachment in raw.get("TaskTemplate", {}).get("Networks", ()):
         network = view.get(Network, attachment["Target"])

@@ -44,7 +44,6 @@ def plan_stack_removal(
 
 
 def _request_volume_removal(view: View, volume: str, stack: str, ids: Callable[[], str]) -> list[Change]:
-    """Return the change that requests a volume's removal from all nodes."""
     existing = view.find(Volume, "name", volume.lower())
     return [] if existing else [Put(Volume(id=ids(), spec=VolumeSpec(name=volume, labels={STACK_LABEL: stack})))]
 

@@ -18,11 +18,11 @@ def placement_warnings(view: View, services: Mapping[str, ServiceSpec]) -> Itera
     if pinned := {key: reason for key, spec in services.items() if (reason := _pin_reason(spec))}:
         reasons = [*dict.fromkeys(pinned.values())]
         more = f", and {len(reasons) - 1} more" if len(reasons) > 1 else ""
-        yield f"{_format_service_names(pinned)} run{'s' if len(pinned) == 1 else ''} on one node only: {reasons[0]}{more}"
+        yield f"{_format_service_names(pinned)} {'is' if len(pinned) == 1 else 'are'} pinned to one node: {reasons[0]}{more}"
     if movable := [key for key, spec in services.items() if _keeps_anonymous_volumes(spec) and _can_move(spec, nodes)]:
         yield (
-            f"{_format_service_names(movable)}: anonymous volumes stay on their node. "
-            "A task that comes to another node begins with new ones"
+            f"{_format_service_names(movable)}: anonymous volumes stay on their node, so a task that moves to "
+            "another node starts with new ones"
         )
 
 
@@ -31,7 +31,6 @@ def _format_service_names(services: Collection[str]) -> str:
 
 
 def _pin_reason(spec: ServiceSpec) -> str:
-    """Return why the service is pinned to one node, or ""."""
     placement = spec.task_template.placement
     return placement.pinned.reason if placement and placement.pinned else ""
 

@@ -78,8 +78,7 @@ class AuditedObject(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Describes one request. `user` and `address` come from common/auth/caller.py, and `more` counts the objects that were omitted.
-
+    """Describes one request. `user` and `address` come from common/auth/caller.py, and `omitted` counts the objects left out.
     `node` is the ID of the manager that served the request. `host` is its name, in case the node is removed later. Older releases
     ignore trailing fields.
     """
@@ -98,7 +97,6 @@ _decode = msgspec.msgpack.Decoder(AuditRecord).decode
 
 
 def set_audit_action(action: str) -> None:
-    """Set the action to record for the current request."""
     _action.set(action)
 
 
@@ -122,7 +120,6 @@ def encode_audit_record(view: View, changes: Iterable[Change], node_id: str) -> 
 
 
 def format_audit_entry(view: View, entry: AuditEntry) -> dict[str, Any]:
-    """Return an audit entry in its API form."""
     record = _decode(entry.record)
     node = view.get(Node, record.node)
     objects = [

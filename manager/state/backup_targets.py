@@ -24,7 +24,9 @@ def resolve_target_nodes(view: View, target: Target) -> Target:
         return target
     names = [name.strip() for name in target.repository.removeprefix(NODES_PREFIX).split(",")]
     if not all(names):
-        raise InvalidArgument(f"{target.repository!r} names no nodes: write {NODES_PREFIX}node2,node3")
+        raise InvalidArgument(
+            f"invalid repository {target.repository!r}: a node name is empty; use the form {NODES_PREFIX}node2,node3"
+        )
     return replace(
         target, repository=NODES_PREFIX + ",".join(dict.fromkeys(require_object(view, Node, name).id for name in names))
     )
@@ -52,7 +54,6 @@ def repository_nodes(view: View, spec: BackupTargetSpec) -> list[NodeLocation]:
 
 
 def with_node_names(view: View, spec: BackupTargetSpec) -> BackupTargetSpec:
-    """Replace the node IDs in the spec's repository with node names."""
     nodes = repository_nodes(view, spec)
     return replace(spec, repository=NODES_PREFIX + ",".join(node.host for node in nodes)) if nodes else spec
 
@@ -62,7 +63,6 @@ def find_backup_target(view: View, name: str) -> BackupTarget | None:
 
 
 def volumes_using_target(view: View, name: str) -> list[VolumeHome]:
-    """Return the volumes whose backup plan uses the target `name`."""
     placements = (
         placement for placement in view.all(VolumeHome) if placement.spec.backup and placement.spec.backup.to == name
     )

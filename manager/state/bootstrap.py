@@ -50,8 +50,7 @@ def check_cluster_membership(view: View, node_id: str) -> None:
     """Raise Conflict if the store holds a cluster that this node is not part of, as can happen with a shared etcd."""
     if view.count(Cluster) and view.get(Node, node_id) is None:
         raise Conflict(
-            "the store holds another cluster, of which this node is no part: choose another --store-prefix, "
-            "or join that cluster by `shoal swarm join`"
+            "the store belongs to another cluster: choose a different --store-prefix, or join that cluster with `shoal swarm join`"
         )
 
 

@@ -53,8 +53,8 @@ def credentials_for_service(view: View, service: Service) -> list[RegistryAccoun
 
 def describe_credentials(account: RegistryAccount) -> str:
     """Describe the credentials to any user that can see the service. The error details are omitted, because they are for admins only."""
-    warning = " (it fails: `shoal registry accounts` says why)" if account.trouble else ""
-    return f"the cluster's for {account.spec.name}{warning}"
+    warning = " (failing: run `shoal registry accounts` for details)" if account.trouble else ""
+    return f"cluster credentials for {account.spec.name}{warning}"
 
 
 def image_registries(spec: ServiceSpec) -> Iterator[str]:

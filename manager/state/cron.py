@@ -37,15 +37,14 @@ def validate_cron_schedule(schedule: Schedule) -> None:
     try:
         first_run = next_scheduled_time(schedule, EPOCH)
     except CronSimError as error:
-        hint = f"use cron's five fields, as in '0 3 * * *', or one of {', '.join(_CRON_ALIASES)}"
+        hint = f"use a five-field cron expression such as '0 3 * * *', or one of {', '.join(_CRON_ALIASES)}"
         raise InvalidArgument(f"invalid schedule {schedule.cron!r}: {str(error).lower()}; {hint}") from None
     if first_run is None:
-        raise InvalidArgument(f"invalid schedule {schedule.cron!r}: there is no such day")
+        raise InvalidArgument(f"invalid schedule {schedule.cron!r}: it never matches any date")
 
 
 @lru_cache(maxsize=1000)
 def next_scheduled_time(schedule: Schedule, after: datetime) -> datetime | None:
-    """Return the first scheduled time after `after`, or None if there is none."""
     return next((moment for moment in _iter_scheduled_times(schedule, after) if moment > after), None)
 
 

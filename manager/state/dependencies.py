@@ -26,7 +26,6 @@ def resolve_dependency(view: View, service: Service, dependency: Dependency) -> 
 
 
 def first_unmet_dependency(view: View, service: Service) -> Dependency | None:
-    """Return the first dependency that is not satisfied, or None."""
     for dependency in service.spec.depends_on:
         target = resolve_dependency(view, service, dependency)
         if not _is_condition_met(view, target, dependency.condition) if target else dependency.required:

@@ -49,13 +49,13 @@ def is_stuck(view: View, task: Task) -> bool:
 
 
 def describe_peer_wait(view: View, service: Service, task: Task) -> str:
-    """Describe the wait, as in "waits for db.2 to be healthy: node db2 is down"."""
+    """Describe the wait, as in "waiting for db.2 to be healthy: node db2 is down"."""
     error = _task_error(view, task)
-    return f"waits for {service.spec.name}.{task.slot} to be healthy{error and f': {error}'}"
+    return f"waiting for {service.spec.name}.{task.slot} to be healthy{error and f': {error}'}"
 
 
 def _task_error(view: View, task: Task) -> str:
     node = view.get(Node, task.node_id)
     if node is not None and is_on_lost_node(view, task):
         return f"node {node_name(node)} is down"
-    return task.status.err or ("its health check fails" if task.status.state is TaskState.RUNNING else "")
+    return task.status.err or ("health check is failing" if task.status.state is TaskState.RUNNING else "")

@@ -37,21 +37,19 @@ HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled",
 FAILING_THRESHOLD = 3  # consecutive failures before a service counts as failing
 PROMPT_FAILING_THRESHOLD = 11  # takes about as long with prompt restarts
 STABLE_UPTIME = timedelta(seconds=10)  # uptime after which a restart counts as successful
-UNKNOWN_REASON = "no reason is known"
+UNKNOWN_REASON = "unknown error"
 _MAX_CHAIN_LENGTH = 20  # the longest dependency chain to follow
 
 _CONDITION_PHRASES = {"started": "to start", "healthy": "to be healthy", "completed": "to complete"}
-_PROGRESS_MESSAGES = {TaskState.PENDING: "looking for a node", TaskState.PREPARING: "fetching the image"}
+_PROGRESS_MESSAGES = {TaskState.PENDING: "waiting to be scheduled", TaskState.PREPARING: "pulling image"}
 
 
 class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     """Summarizes a service's health. The counts come from `TaskCounts`, and `started` is the `depends_on` condition.
-
     `state` is "well" (matches its spec), "changing" (converging), "troubled" (blocked), "failing" (failing repeatedly, but still
     retried) or "failed" (needs intervention).
-
-    `why` is the error or what the service is waiting for. For a healthy service, it can report that some nodes do not route to
-    it, that an update awaits approval or that its last run failed.
+    `reason` is the error or what the service is waiting for. For a healthy service, it can report that some nodes do not route to it,
+    that an update awaits approval or that its last run failed.
     """
 
     state: str
@@ -125,9 +123,9 @@ def _assess_dependencies(view: View, service: Service) -> Assessment | None:
         target = resolve_dependency(view, service, dependency)
         if target is None:
             return DEGRADED, ": ".join(
-                [*waits.values(), f"waits for {dependency.service}, which does not exist: create it"]
+                [*waits.values(), f"waiting for {dependency.service}, which does not exist: create it"]
             )
-        waits[service.id] = f"waits for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}"
+        waits[service.id] = f"waiting for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}"
         if target.stopped:
             return DEGRADED, f"{': '.join(waits.values())}, which is stopped: start it"
         service = target
@@ -162,7 +160,11 @@ def _blocking_dependency(view: View, service: Service) -> Dependency | None:
 
 def _assess_cycle(view: View, service: Service) -> Assessment | None:
     names = ", which depends on ".join(find_dependency_cycle(view, service.spec))
-    return (DEGRADED, f"waits for itself: it depends on {names}. Take one of them out of depends_on") if names else None
+    return (
+        (DEGRADED, f"dependency cycle: the service depends on {names}; remove one of these from depends_on")
+        if names
+        else None
+    )
 
 
 def _assess_task_errors(view: View, service: Service) -> Assessment | None:
@@ -172,15 +174,15 @@ def _assess_task_errors(view: View, service: Service) -> Assessment | None:
         if task is None or (phase == "again" and view.now - (task.status.up_since or EPOCH) >= STABLE_UPTIME):
             continue
         if task.status.message == RESTARTING_MESSAGE:
-            return CONVERGING, "a program starts again in its container"
-        reason = task.status.err or (previous_task_error(view, task) if task.tries else "its health check fails")
+            return CONVERGING, "a process is restarting in its container"
+        reason = task.status.err or (previous_task_error(view, task) if task.tries else "health check is failing")
         if phase == "again" and task.tries == 1 and not reason:
             continue  # the previous task exited successfully
         if UNHEALTHY_ERROR in reason and phase == "unhealthy":
             return FAILED, reason  # it will not be restarted
         if task.tries >= (PROMPT_FAILING_THRESHOLD if restarts_promptly(service) else FAILING_THRESHOLD):
             return FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}"
-        return (DEGRADED, reason) if reason else (CONVERGING, "its last task ended, and another one follows")
+        return (DEGRADED, reason) if reason else (CONVERGING, "last task exited, starting a replacement")
     return None
 
 
@@ -190,11 +192,11 @@ def _assess_progress(view: View, service: Service, counts: TaskCounts) -> Assess
         task = next(tasks_in_phase(view, service, "coming"), None)
         return CONVERGING, _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
     if counts.starting:
-        return CONVERGING, "waiting for its health check"
+        return CONVERGING, "waiting for health check"
     if service.update_status and is_canary_holding(service):
         return HEALTHY if awaits_approval(service) else CONVERGING, service.update_status.message
     if not is_rollout_settled(service):
-        return CONVERGING, "watched for a moment" if counts.ready == counts.wanted else ""
+        return CONVERGING, "verifying that tasks are stable" if counts.ready == counts.wanted else ""
     if counts.ready == counts.wanted and (counts.wanted or total_completions(service.spec.mode) == 0):
         return HEALTHY, ""
     failed = None if counts.running and is_job(service) else next(final_tasks(view, service, "failed"), None)

@@ -47,7 +47,7 @@ def _find_by_name(view: View, kind: type[T], text: str) -> list[T]:
 def redact_if_hidden(view: View, object: T, text: str) -> str:
     """Return `text` if the caller may see the object, and an anonymous description otherwise."""
     visible = view_for_caller(view, caller.current()).get(type(object), object.id)
-    return text if visible else f"a {kind_noun(type(object))} of another stack"
+    return text if visible else f"a {kind_noun(type(object))} in another stack"
 
 
 def object_names(object: object) -> tuple[str, ...]:
@@ -60,7 +60,6 @@ def object_names(object: object) -> tuple[str, ...]:
 
 
 def node_name(node: Node) -> str:
-    """Return the node's hostname, or its ID if it has none."""
     return node.description.hostname or node.id
 
 
@@ -71,7 +70,6 @@ def unique_node_name(view: View, node: Node) -> str:
 
 
 def summarize_names(names: Sequence[str]) -> str:
-    """Join the first few names and append the number of omitted ones."""
     return ", ".join(names[:_MAX_LISTED_NAMES]) + (
         f" and {len(names) - _MAX_LISTED_NAMES} more" if len(names) > _MAX_LISTED_NAMES else ""
     )

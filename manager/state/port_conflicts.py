@@ -10,7 +10,7 @@ from manager.state.lookup import node_name
 from manager.store.base import View
 from manager.store.indices import port_key
 
-UNKNOWN_HOLDER = "another program"
+UNKNOWN_HOLDER = "another process"
 
 
 def has_single_live_node(view: View) -> bool:
@@ -19,19 +19,19 @@ def has_single_live_node(view: View) -> bool:
 
 
 def describe_port_conflict(view: View, node: Node, ports: Iterable[str], holder: str = UNKNOWN_HOLDER) -> str:
-    """Describe a port conflict and its remedy or effect. `ports` have the form "22/tcp", and `holder` is their holder."""
-    conflict = f"{holder} uses port {', '.join(ports)} on node {node_name(node)}"
+    """Describe a port conflict and its remedy or effect. `ports` have the form "22/tcp"."""
+    conflict = f"port {', '.join(ports)} on node {node_name(node)} is in use by {holder}"
     if has_single_live_node(view):
-        return f"{conflict}, the only one: publish another port, or {_suggest_remedy(holder)}"
+        return f"{conflict}, and no other node is available: publish a different port, or {_suggest_remedy(holder)}"
     if is_container_owner(holder):
-        return f"{conflict}: from now on it leads to the service there"
-    return f"{conflict}: the other nodes lead to the service"
+        return f"{conflict}: the port now routes to the service instead"
+    return f"{conflict}: the service is reachable through the other nodes"
 
 
 def _suggest_remedy(holder: str) -> str:
     if holder == REGISTRY_OWNER:
         return "start the daemon with --registry localhost:5001"
-    return "remove it" if is_container_owner(holder) else "end it"
+    return "remove the container" if is_container_owner(holder) else "stop that process"
 
 
 def find_port_conflicts(

@@ -26,7 +26,7 @@ def normalize_auth_header(header: str, spec: ServiceSpec) -> str:
     Clients without credentials send a header with empty fields.
     """
     if len(header) > MAX_AUTH_HEADER_BYTES:
-        raise InvalidArgument(f"an account for a registry is longer than {MAX_AUTH_HEADER_BYTES} bytes")
+        raise InvalidArgument(f"registry credentials exceed the limit of {MAX_AUTH_HEADER_BYTES} bytes")
     auth = parse_header(header, dict[str, Any]) if header else {}
     return _with_server_address(header, auth, spec) if any(auth.get(name) for name in _SECRET_FIELDS) else ""
 
@@ -49,8 +49,7 @@ def credentials_after_update(
     vault: Vault, service: Service, header: str = "", *, back: bool = False
 ) -> tuple[bytes, bytes]:
     """Return the encrypted credentials for the new spec and for the rollback spec of an updated service. Raises Unavailable.
-
-    The new spec uses `header` if given, the previous credentials on a rollback (`back`), and the current ones otherwise.
+    The new spec uses `header` if given, the previous credentials on a rollback, and the current ones otherwise.
     """
     current, plaintext = _load_credentials(vault, service.id, service.account, service.spec)
     previous, _ = _load_credentials(vault, service.id, service.previous_account, service.previous_spec)
@@ -72,7 +71,7 @@ def _load_credentials(vault: Vault, id: str, sealed: bytes, spec: ServiceSpec | 
 def seal_stack_credentials(vault: Vault, stack_id: str, header: str) -> bytes:
     """Encrypt the X-Registry-Config header, which covers several registries, for a GitOps stack."""
     if len(header) > MAX_AUTH_HEADER_BYTES:
-        raise InvalidArgument(f"the accounts for registries are longer than {MAX_AUTH_HEADER_BYTES} bytes")
+        raise InvalidArgument(f"registry credentials exceed the limit of {MAX_AUTH_HEADER_BYTES} bytes")
     return vault.seal(credentials_seal_id(stack_id), header.encode()) if parse_header(header, dict[str, Any]) else b""
 
 

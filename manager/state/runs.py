@@ -53,7 +53,6 @@ def reschedule_job(before: Service, after: Service, now: datetime) -> Service:
 
 
 def awaits_first_run(service: Service) -> bool:
-    """Return whether the job is scheduled and has not run yet."""
     return service.spec.schedule is not None and not list_runs(service)
 
 
@@ -65,11 +64,10 @@ def last_run_error(service: Service) -> str:
     """Return the error of the last run that completed or failed, or "" if it succeeded."""
     ended = (run for run in reversed(list_runs(service)) if run.state in (COMPLETE, FAILED))
     last = next(ended, None)
-    return f"run {last.number} failed: {last.err or 'no reason is known'}" if last and last.state == FAILED else ""
+    return f"run {last.number} failed: {last.err or 'unknown error'}" if last and last.state == FAILED else ""
 
 
 def run_blocked_reason(service: Service) -> str:
-    """Return the reason why another run cannot start now, or "" if it can."""
     active, schedule = active_runs(service), service.spec.schedule
     if active and schedule and schedule.overlap == FORBID:
         return f"still busy with run {active[-1].number}"
@@ -80,7 +78,7 @@ def start_run(service: Service, now: datetime, due: datetime | None = None, args
     """Return the service with a new run, stopping the active runs if the overlap policy requires it."""
     runs, number, schedule = list_runs(service), current_iteration(service) + 1, service.spec.schedule
     if schedule and schedule.overlap == REPLACE_RUN:
-        runs = stop_active_runs(runs, now, f"run {number} took its place")
+        runs = stop_active_runs(runs, now, f"replaced by run {number}")
     run = JobRun(
         number=number, state=RUNNING, due=due, started_at=now, args=args, spec_version=service.spec_version.index
     )
@@ -135,7 +133,7 @@ def evaluate_run(view: View, service: Service, run: JobRun) -> JobRun:
     if failed is None:
         return replace(run, state=COMPLETE, ended_at=ended_at)
     container = failed.status.container_status
-    err = failed.status.err or ("its node is down" if is_on_lost_node(view, failed) else "")
+    err = failed.status.err or ("node is down" if is_on_lost_node(view, failed) else "")
     return replace(run, state=FAILED, ended_at=ended_at, exit_code=container.exit_code if container else 0, err=err)
 
 

@@ -31,10 +31,7 @@ SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or c
 
 
 class StackOwnership:
-    """Determines which stack owns an object, or "" if none does.
-
-    The constructor accepts additional stacks that may have no objects yet.
-    """
+    """Determines which stack owns an object, or "" if none does. `extra_stacks` are stacks that may have no objects yet."""
 
     def __init__(self, view: View, known: Collection[str] = ()) -> None:
         self._view = view

@@ -61,7 +61,6 @@ def current_iteration(service: Service) -> int:
 
 
 def current_generation(service: Service) -> tuple[int, int]:
-    """Return the spec version and job iteration that new tasks belong to."""
     return service.spec_version.index, current_iteration(service)
 
 
@@ -98,7 +97,6 @@ def is_on_lost_node(view: View, task: Task) -> bool:
 
 
 def can_keep_tasks(node: Node | None) -> bool:
-    """Return whether tasks may stay on the node: it exists and is neither down nor drained."""
     return node is not None and node.status.state != "down" and node.spec.availability != "drain"
 
 
@@ -241,7 +239,6 @@ def restart_timestamp(service: Service, task: Task) -> datetime:
 
 
 def task_uptime(service: Service, task: Task) -> timedelta:
-    """Return how long the exited task was up."""
     status = task.status
     if status.up_since is not None:
         return status.timestamp - status.up_since

@@ -104,7 +104,6 @@ def _without_file_ids(spec: TaskSpec) -> TaskSpec:
 
 
 def is_same_service_spec(first: ServiceSpec, second: ServiceSpec) -> bool:
-    """Return whether two service specs are equal after normalization."""
     return first == second or normalize_service_spec(first) == normalize_service_spec(second)
 
 

@@ -25,9 +25,8 @@ from manager.store.indices import phase_keys, slot_key
 
 class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Counts a service's tasks by phase.
-
-    * `wanted`: should run or, for a job, complete. For a global service, the number that its loop created.
-    * `coming`: not started yet.
+    * `desired`: should run or, for a job, complete. For a global service, the number that its loop created.
+    * `pending`: not started yet.
     * `starting`: started, but the health is not known yet.
     * `running`: running at any version. `healthy` counts those whose health check is not failing.
     * `done`: completed successfully and will not restart.

@@ -23,7 +23,7 @@ def apply_traefik_setting(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 
 def traefik_setting_updates(view: View, *, count: bool) -> Iterator[Put]:
-    """Yield the service updates that result from changing the setting to `count`."""
+    """Yield the service updates that result from changing the setting to `enabled`."""
     for service in view.all(Service):
         spec, previous = _with_traefik_flag(service.spec, count=count), service.previous_spec
         previous = previous and _with_traefik_flag(previous, count=count)
@@ -38,7 +38,7 @@ def traefik_label_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
         routes = traefik_routes(spec)
         yield from routes.notes
         if routes.notes and not routes.addresses:
-            yield "so it has no web address by its labels"
+            yield "no routes were created from its Traefik labels"
 
 
 def _with_traefik_flag(spec: ServiceSpec, *, count: bool) -> ServiceSpec:

@@ -19,7 +19,6 @@ C = TypeVar("C", bound=Credential)
 
 
 def iter_credentials(user: User) -> Iterator[tuple[str, Credential]]:
-    """Yield each of the user's credentials with its kind."""
     if user.token:
         yield TOKEN, user.token
     if user.certificate:

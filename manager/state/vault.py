@@ -23,9 +23,8 @@ NONCE_SIZE = 12  # bytes that precede the ciphertext
 
 class Vault:
     """Encrypts with AES-256-GCM, using an object's ID as associated data so that ciphertext cannot be moved to another object.
-
-    Decryption tries every cluster key that this manager knows. Encryption uses the key whose digest `present` returns, or the
-    first key if that digest is empty.
+    Decryption tries every cluster key that this manager knows. Encryption uses the key that `current_digest` identifies, or the first
+    key if that digest is empty.
     """
 
     def __init__(
@@ -69,7 +68,7 @@ class Vault:
         for key in (self.key, *self.other_keys):
             if (data := self._try_decrypt(key, id, sealed)) is not None:
                 return data
-        raise Unavailable(f"what is sealed for {id} cannot be opened with this node's cluster key")
+        raise Unavailable(f"failed to decrypt the data of {id} with this node's cluster key")
 
     def reseal(self, id: str, sealed: bytes, key: bytes) -> bytes:
         """Re-encrypt `sealed` with `key`.
@@ -98,7 +97,7 @@ class Vault:
             data = self.unseal(secret.id, secret.spec.data)
         except Unavailable:
             raise Unavailable(
-                f"secret {secret.spec.name} cannot be opened with this node's cluster key", ("secret", secret.id)
+                f"failed to decrypt secret {secret.spec.name} with this node's cluster key", ("secret", secret.id)
             ) from None
         return msgspec.structs.replace(secret, spec=msgspec.structs.replace(secret.spec, data=data))
 

@@ -53,7 +53,6 @@ def _resolve_names(task: Task, mounts: Iterable[Mount]) -> list[str]:
 
 
 def task_mounts_volume(view: View, task: Task, name: str) -> bool:
-    """Return whether the task mounts the node-local volume `name`."""
     spec = task_spec(view, task)
     return spec is not None and name in _resolve_names(task, filter(is_placeable, _matching_mounts(spec, name)))
 
@@ -82,7 +81,6 @@ def mounted_volume_names(view: View, service: Service) -> set[str]:
 
 
 def has_per_slot_volumes(spec: TaskSpec) -> bool:
-    """Return whether each slot has separate volumes."""
     return any(
         SLOT_TEMPLATE.search(mount.source) for mount in (spec.container_spec.mounts if spec.container_spec else ())
     )
@@ -141,7 +139,6 @@ def _slot_volume_names(view: View, service: Service, slot: str) -> set[str]:
 
 
 def is_primary_available(view: View, placement: VolumeHome) -> bool:
-    """Return whether the primary node is ready and has the volume."""
     return is_node_ready(view, placement.node_id) and _primary_has_volume(view, placement)
 
 
@@ -230,17 +227,17 @@ def explain_volume_pinning(view: View, name: str, ids: Iterable[str]) -> str:
     """Explain why a task cannot run elsewhere, as in "volume data is on node db1, which is down"."""
     placement = find_placement(view, name)
     if placement is not None and placement.closed:
-        return f"volume {name} moves to {describe_nodes(view, (placement.moving,))}"
+        return f"volume {name} is moving to {describe_nodes(view, (placement.moving,))}"
     if placement is not None and has_replica(view, placement) and view.get(Node, placement.node_id) is None:
-        return f"volume {name} was on a node that was removed, and a copy takes its place soon"
+        return f"volume {name} was on a removed node and will fail over to a replica shortly"
     return f"volume {name} is on {describe_nodes(view, ids)}{_describe_failover(view, placement) if placement else ''}"
 
 
 def _describe_failover(view: View, placement: VolumeHome) -> str:
     """Describe the failover that follows if the primary stays unreachable, or return ""."""
-    replacement = "a copy" if has_replica(view, placement) else "an empty one" if placement.spec.anew else ""
+    replacement = "a replica" if has_replica(view, placement) else "an empty volume" if placement.spec.anew else ""
     return (
-        f", and {replacement} takes its place after {placement.spec.after // 10**9}s"
+        f", and will fail over to {replacement} after {placement.spec.after // 10**9}s"
         if replacement and not is_node_ready(view, placement.node_id)
         else ""
     )

@@ -39,8 +39,6 @@ _decode = msgspec.msgpack.Decoder(_CallerKey).decode
 
 
 class _CallerUsage:
-    """Tracks the revisions and the total size in bytes of one caller's records."""
-
     def __init__(self) -> None:
         self.revisions: deque[int] = deque()
         self.size = 0

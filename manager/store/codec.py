@@ -82,7 +82,7 @@ def encode_snapshot(
 
 
 class Snapshot(NamedTuple):
-    """Holds every object at `revision` with its encoding. If the store has migrated, `left` is the final entry's index and the move."""
+    """Holds every object at `revision` with its encoding. `migration` is the final entry's index and the move, if there was one."""
 
     revision: int
     objects: list[tuple[StoredObject, bytes]]
@@ -117,7 +117,5 @@ def _unpack_change(change: _Change) -> Edit:
 
 def _lookup_kind(by_kind: Mapping[str, T], kind: str) -> T:
     if kind not in by_kind:
-        raise ShoalError(
-            f"the cluster's state has objects of kind {kind}, which this version does not know: upgrade it"
-        )
+        raise ShoalError(f"cluster state contains objects of unknown kind {kind}: upgrade Shoal on this manager")
     return by_kind[kind]

@@ -158,14 +158,12 @@ def port_key(port: PortConfig) -> str:
 
 
 def referenced_secret_ids(spec: TaskSpec | None) -> Iterable[str]:
-    """Return the IDs of the secrets that the spec references."""
     if spec is None or spec.container_spec is None or not spec.container_spec.secrets:
         return ()
     return dict.fromkeys(reference.secret_id for reference in spec.container_spec.secrets)
 
 
 def referenced_config_ids(spec: TaskSpec | None) -> Iterable[str]:
-    """Return the IDs of the configs that the spec references."""
     if spec is None or spec.container_spec is None or not spec.container_spec.configs:
         return ()
     return dict.fromkeys(reference.config_id for reference in spec.container_spec.configs)
@@ -278,6 +276,5 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
 
 
 def indices_of(kind: type) -> Mapping[str, Index]:
-    """Return all indices of a kind, including "name" if its objects have names."""
     named = {} if kind in _UNNAMED_KINDS else {"name": _NAME_INDEX}
     return {**named, **_INDICES_BY_KIND.get(kind, {})}

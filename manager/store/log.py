@@ -70,7 +70,4 @@ async def wait_for_condition(event: asyncio.Event, condition: Callable[[], bool]
 
 
 def not_leader_error() -> Unavailable:
-    """Return the error for a leader-only change that was attempted without leadership."""
-    return Unavailable(
-        "this manager is not the leader any more, so it did not make the change: the new leader makes it"
-    )
+    return Unavailable("the change was not committed because this manager is no longer the leader")

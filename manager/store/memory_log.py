@@ -33,7 +33,7 @@ class MemoryLog:
 
     async def propose(self, data: bytes, *, leading: bool = False) -> int:
         if self._machine is None:
-            raise Unavailable("the log is closed: no change can be committed")
+            raise Unavailable("cannot commit changes: the log is closed")
         self._entries.append(data)
         index = self._snapshot_index + len(self._entries)
         error = self._machine.apply(index, data)
@@ -45,7 +45,7 @@ class MemoryLog:
 
     async def barrier(self) -> None:
         if self._machine is None:
-            raise Unavailable("the log is closed: it cannot tell what is committed")
+            raise Unavailable("cannot read the committed state: the log is closed")
 
     def is_leader(self) -> bool:
         return self._machine is not None

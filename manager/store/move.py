@@ -30,7 +30,7 @@ class LogRetired(Unavailable):
     """Raised when a change is rejected because the cluster state has migrated to another log."""
 
     def __init__(self, move: StoreMove) -> None:
-        super().__init__(f"the cluster's state is moving to {move.store}: try again in a moment")
+        super().__init__(f"cluster state is migrating to {move.store}: try again shortly")
         self.move = move
 
 
@@ -41,7 +41,7 @@ class StoreMoved(Exception):
     """
 
     def __init__(self, move: StoreMove, index: int, encode: Callable[[], bytes]) -> None:
-        super().__init__(f"the cluster's state moved to {move.store}")
+        super().__init__(f"cluster state has migrated to {move.store}")
         self.move = move
         self.index = index
         self.encode = encode

@@ -174,10 +174,7 @@ class StateStore:
 async def open_store(
     log: Log, clock: Clock = system_clock, observe: LatencyObserver = lambda seconds: None
 ) -> AsyncIterator[StateStore]:
-    """Replay `log` and yield a store on top of it. Raises the errors of `Log.run`.
-
-    `observe` receives the duration of each commit in seconds.
-    """
+    """Replay `log` and yield a store on it. `observe` receives each commit's duration in seconds. Raises as `Log.run` does."""
     machine = StateMachine()
     async with log.run(machine):
         yield StateStore(log, machine, clock, observe)

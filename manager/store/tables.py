@@ -32,7 +32,6 @@ class Table:
         return (self.objects[id] for id in reversed(_bucket_ids(self._buckets[index], key)))
 
     def sizes(self, index: str) -> dict[str, int]:
-        """Return the number of objects under each key of the index."""
         return {key: 1 if isinstance(ids, str) else len(ids) for key, ids in self._buckets[index].items()}
 
     def size(self, index: str, key: str) -> int:
@@ -49,7 +48,6 @@ class Table:
             self._replace(before, after)
 
     def is_name_taken(self, object: Any) -> bool:
-        """Return whether an object with a different ID has the same name."""
         name = normalized_name(object)
         return bool(name) and any(id != object.id for id in _bucket_ids(self._buckets["name"], name))
 

@@ -20,8 +20,7 @@ from manager.store.tables import Tables
 
 
 class Edit(msgspec.Struct, frozen=True, gc=False):
-    """Holds one decoded change. `object` is None for a deletion, and `received` is its original encoding.
-
+    """Holds one decoded change. `object` is None for a deletion, and `encoded` is its original encoding.
     `version` is the version that the writer read, or 0 for a new object.
     """
 
@@ -75,9 +74,9 @@ def _check_version(before: StoredObject | None, edit: Edit) -> None:
     if valid and edit.version == (before.version.index if before is not None else 0):
         return
     kind = kind_noun(edit.kind)
-    state = "does not exist any more" if before is None else f"is at version {before.version.index}"
+    state = "no longer exists" if before is None else f"is at version {before.version.index}"
     raise VersionConflict(
-        f"update out of sequence: {kind} {edit.id} {state}, the change was made on {edit.version}: read it again",
+        f"update out of sequence: {kind} {edit.id} {state}, but the change is based on version {edit.version}: reload it and retry",
         (kind, edit.id),
     )
 

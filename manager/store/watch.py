@@ -36,7 +36,7 @@ class Watch:
         """Return the next event. Raises Unavailable if the watcher fell too far behind and must reread the state."""
         while not self._events:
             if self._overflowed:
-                raise Unavailable(f"a watcher fell more than {self._backlog} changes behind and was cut off")
+                raise Unavailable(f"watch closed: the watcher fell more than {self._backlog} changes behind")
             self._wake.clear()
             await self._wake.wait()
         return self._events.popleft()

@@ -81,14 +81,14 @@ def _validate_spec(view: View, spec: ServiceSpec, service_id: str = "") -> Servi
     spec = replace(spec, canary=None) if spec.canary == Canary() else spec
     check_service(spec)
     if spec.autoscale:
-        check_managers_support(view, AUTOSCALE, "services that follow the load")
+        check_managers_support(view, AUTOSCALE, "autoscaling")
     if spec.schedule:
         check_managers_support(view, SCHEDULES, "schedules")
     spec = apply_traefik_setting(view, spec)
     identity, service = caller.current(), view.get(Service, service_id)
     old = service.spec if service else ServiceSpec()
     if spec.canary and not old.canary:
-        check_managers_support(view, CANARY, "updates with a canary")
+        check_managers_support(view, CANARY, "canary updates")
     scoped = view_for_caller(view, identity, referenced_ids(old))
     spec = normalize_service_spec(scoped, spec)
     check_references(scoped, spec, old)
@@ -97,8 +97,8 @@ def _validate_spec(view: View, spec: ServiceSpec, service_id: str = "") -> Servi
     check_service_limits(view, spec, service_id)
     if (volume := _start_first_conflict(view, spec)) and not _start_first_conflict(view, old):
         raise InvalidArgument(
-            f"service {spec.name} cannot have the order start-first: two tasks would write to volume {volume} at once. "
-            "Use stop-first, or mount the volume read-only"
+            f"service {spec.name} cannot use the start-first order: two tasks would write to volume {volume} "
+            "concurrently. Use stop-first, or mount the volume read-only"
         )
     if identity.role != DEPLOY:
         return spec
@@ -119,7 +119,7 @@ def check_service_limits(view: View, spec: ServiceSpec, service_id: str = "") ->
     """Raise InvalidArgument if the spec exceeds a cluster limit. Service `service_id` may keep its current task and volume counts."""
     job = spec.mode.replicated_job
     completions = (job.total_completions or 0) if job else 0
-    limits.check_limit("completions", completions, f"job {spec.name} is to complete {completions} tasks")
+    limits.check_limit("completions", completions, f"job {spec.name} requests {completions} completions")
     nodes = view.count(Node)
     existing = view.get(Service, service_id)
     if (volumes := _count_volumes(spec)) > (_count_volumes(existing.spec) if existing else 0):
@@ -128,8 +128,8 @@ def check_service_limits(view: View, spec: ServiceSpec, service_id: str = "") ->
     if existing is not None and tasks <= _max_tasks(existing.spec, nodes):
         return
     others = sum(_max_tasks(service.spec, nodes) for service in view.all(Service) if service.id != service_id)
-    others_text = f" beside the {others} of other services" if others else ""
-    description = f"service {spec.name} asks for {tasks} tasks{others_text} in a cluster of {nodes} node{'s' if nodes > 1 else ''}"
+    others_text = f" in addition to the {others} of other services" if others else ""
+    description = f"service {spec.name} requests {tasks} tasks{others_text} in a cluster of {nodes} node{'s' if nodes > 1 else ''}"
     limits.check_limit("tasks_per_node", tasks + others, description, times=max(nodes, 1))
 
 

@@ -16,30 +16,27 @@ MAX_TARGET_PERCENT = 10_000
 
 
 def check_autoscale(spec: ServiceSpec) -> None:
-    """Raise InvalidArgument if the service's autoscaling rule is invalid."""
     rule, mode = spec.autoscale, spec.mode
     if rule is None:
         return
     if mode.global_ or mode.replicated_job or mode.global_job:
-        raise InvalidArgument(
-            "invalid autoscale: only replicated services have a number of tasks that can follow the load"
-        )
+        raise InvalidArgument("invalid autoscale: only replicated services can be autoscaled")
     if not 0 < rule.max >= rule.min:
         raise InvalidArgument(
-            f"invalid autoscale: from {rule.min} to {rule.max} tasks: max is at least 1, and no less than min"
+            f"invalid autoscale: min={rule.min}, max={rule.max}: max must be at least 1 and not less than min"
         )
     if not (rule.cpu or rule.memory or rule.url or (rule.min, rule.max) == (0, 1)):
         raise InvalidArgument(
-            "invalid autoscale: say what tasks should use on average, as cpu=70% or memory=80%, or give a url"
+            "invalid autoscale: specify a utilization target, such as cpu=70% or memory=80%, or a metric url"
         )
     _check_custom_metric(spec, rule)
     _check_scale_to_zero(spec, rule)
     if max(rule.cpu, rule.memory) > MAX_TARGET_PERCENT:
-        raise InvalidArgument(f"invalid autoscale: {max(rule.cpu, rule.memory)}% is more than {MAX_TARGET_PERCENT}%")
-    if rule.memory and not utilization_baseline(spec.task_template)[1]:
         raise InvalidArgument(
-            f"invalid autoscale: memory={rule.memory}% of what? Tasks need a reservation of memory, or a limit"
+            f"invalid autoscale: target {max(rule.cpu, rule.memory)}% exceeds the maximum of {MAX_TARGET_PERCENT}%"
         )
+    if rule.memory and not utilization_baseline(spec.task_template)[1]:
+        raise InvalidArgument(f"invalid autoscale: memory={rule.memory}% requires a memory reservation or limit")
 
 
 def _check_scale_to_zero(spec: ServiceSpec, rule: Autoscale) -> None:
@@ -47,25 +44,27 @@ def _check_scale_to_zero(spec: ServiceSpec, rule: Autoscale) -> None:
         return
     if not (rule.url or explicit_routes(spec)):
         raise InvalidArgument(
-            "invalid autoscale: without tasks, only a url or a web address can say when one is needed: set min to 1"
+            "invalid autoscale: scaling to zero requires a metric url or a web route: add one or set min to 1"
         )
     if any(route.tls == TLS_PASSTHROUGH for route in explicit_routes(spec)):
-        raise InvalidArgument("invalid autoscale: connections with tls=passthrough bring no task back: set min to 1")
+        raise InvalidArgument(
+            "invalid autoscale: connections with tls=passthrough cannot wake a service that is scaled to zero: set min to 1"
+        )
 
 
 def _check_custom_metric(spec: ServiceSpec, rule: Autoscale) -> None:
     if not rule.url:
         if rule.metric or rule.per_task:
-            raise InvalidArgument("invalid autoscale: a metric, or a number per task, needs the url that says it")
+            raise InvalidArgument("invalid autoscale: metric and per_task require a url")
         return
     host = _metric_host(rule)
     if rule.per_task <= 0:
-        raise InvalidArgument("invalid autoscale: say for how much of the number there is a task, as per_task=20")
+        raise InvalidArgument("invalid autoscale: url requires a positive target value per task, such as per_task=20")
     if is_per_task_metric(rule):
         if not rule.min:
-            raise InvalidArgument("invalid autoscale: without tasks, none answers at localhost: set min to 1")
+            raise InvalidArgument("invalid autoscale: a localhost url requires at least one running task: set min to 1")
     elif not (spec.task_template.networks or spec.networks):
-        raise InvalidArgument(f"invalid autoscale: {host} has to be on a network of the service: name one")
+        raise InvalidArgument(f"invalid autoscale: the service has no network: attach it to one that {host} is on")
 
 
 def _metric_host(rule: Autoscale) -> str:
@@ -78,7 +77,7 @@ def _metric_host(rule: Autoscale) -> str:
     except ValueError as error:
         raise InvalidArgument(f"invalid autoscale: {error}") from None
     if not valid or not url.hostname:
-        raise InvalidArgument(f"invalid autoscale: {rule.url!r} is no address: write http://SERVICE:PORT/PATH")
+        raise InvalidArgument(f"invalid autoscale: {rule.url!r} is not a valid url: use http://SERVICE:PORT/PATH")
     return url.hostname
 
 
@@ -94,7 +93,7 @@ def check_manual_scaling(service: Service, spec: ServiceSpec, version: int) -> N
         and desired_replicas(spec.mode) != desired_replicas(service.spec.mode)
     ):
         raise Conflict(
-            f"the number of tasks of service {spec.name} follows the load, from {rule.min} to {rule.max}: change these by "
-            f"`shoal service update --autoscale min=N,max=N {spec.name}`, or end it by `--autoscale none`",
+            f"service {spec.name} is autoscaled between {rule.min} and {rule.max} tasks: change the range with `shoal "
+            f"service update --autoscale min=N,max=N {spec.name}`, or disable it with `--autoscale none`",
             ("service", service.id),
         )

@@ -66,7 +66,7 @@ ALLOWED_CONTAINER_VALUES = {
     "cpu_realtime_runtime": (0,),
 }
 _LOOPBACK_REGISTRY = re.compile(r"(localhost|127\.[0-9.]+|\[::1\]):")
-_NAME_PREFIX_ERROR = "is not called as a stack of yours: what you create has the name STACK_NAME"
+_NAME_PREFIX_ERROR = "must be named STACK_NAME, where STACK is one of your stacks"
 _ALLOWED_SECURITY_OPTIONS = ("no-new-privileges", "no-new-privileges:true", "no-new-privileges=true")
 
 
@@ -118,9 +118,10 @@ def confine_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 
 def check_stack_access(name: str, identity: Caller) -> None:
-    """Raise Forbidden if the caller is a deploy user without access to the stack."""
     if identity.role == DEPLOY and name not in identity.stacks:
-        raise Forbidden(f"stack {name} is not yours: user {identity.name} {_describe_role(identity)}", ("stack", name))
+        raise Forbidden(
+            f"access to stack {name} is denied: user {identity.name} {_describe_role(identity)}", ("stack", name)
+        )
 
 
 def confinement_violation(view: View, template: TaskSpec | None, identity: Caller) -> str:
@@ -138,14 +139,13 @@ class _ConfinementPolicy:
         self._owners = StackOwnership(view, asker.stacks)
 
     def check_owner(self, object: StoredObject) -> None:
-        """Raise Forbidden unless the object belongs to one of the caller's stacks."""
         if isinstance(object, RegistryContent):
             return  # ownership is checked on the records that reference the content
         stack = self._owners.owner_of(object)
         if isinstance(object, Task) and not stack:
             return  # its service was deleted
         if stack not in self._caller.stacks:
-            raise self._forbidden_error(object, f"belongs to stack {stack}" if stack else "belongs to no stack")
+            raise self._forbidden_error(object, f"belongs to stack {stack}" if stack else "does not belong to a stack")
 
     def check_change(self, before: StoredObject | None, after: StoredObject) -> None:
         """Raise Forbidden if the changed object would have access outside the caller's stacks."""
@@ -163,7 +163,7 @@ class _ConfinementPolicy:
                 for reason in self.template_violations(template):
                     raise self._forbidden_error(after, reason)
             case Network() if after.spec.ingress or VNI_OPTION in after.spec.options:
-                raise self._forbidden_error(after, "may neither be the ingress network nor choose its VXLAN id")
+                raise self._forbidden_error(after, "is not allowed to be the ingress network or to set a VXLAN ID")
             case Volume():
                 for reason in self._volume_violations(after.spec.name):
                     raise self._forbidden_error(after, reason)
@@ -173,7 +173,7 @@ class _ConfinementPolicy:
         template = after.spec.task_template
         if any(run.args is not None and run.number > current_iteration(before) for run in list_runs(after)):
             for reason in self.template_violations(template):
-                raise self._forbidden_error(after, f"{reason}, so only an admin can run it with other arguments")
+                raise self._forbidden_error(after, f"{reason}, so only an admin can override its arguments")
         old, new = before.spec.autoscale or Autoscale(), after.spec.autoscale or Autoscale()
         if new.url and (new.url, new.metric) != (old.url, old.metric):
             # The URL is requested from the network namespace of each task, including tasks of earlier templates.
@@ -185,9 +185,9 @@ class _ConfinementPolicy:
     def _route_violation(self, route: WebRoute) -> str:
         """Return why the route needs an admin's permission, or "". The owner of a route receives all traffic sent to it."""
         if route.raw:
-            return "may not have lines of the proxy's own configuration in its web addresses"
+            return "is not allowed to use raw proxy configuration in its routes"
         if route.login:
-            return f"may not have nodes ask {route.login} about its visitors"
+            return f"is not allowed to forward authentication requests to {route.login}"
         users = self._view.find(User, "name", self._caller.name)
         allowed = [pattern for user in users for pattern in user.spec.web]
         allowed += [
@@ -195,17 +195,20 @@ class _ConfinementPolicy:
         ]
         for name in (route.host, *route.also):
             if not any(name == pattern or (pattern[:2] == "*." and name.endswith(pattern[1:])) for pattern in allowed):
-                return f"may not have the web address {name} (an admin allows it by `shoal user update {self._caller.name} --web {name}`)"
+                return (
+                    f"is not allowed to use the hostname {name} (an admin can allow it with `shoal user update "
+                    f"{self._caller.name} --web {name}`)"
+                )
         return ""
 
     def template_violations(self, template: TaskSpec) -> Iterator[str]:
         container = template.container_spec
         if container is None or template.plugin_spec or template.network_attachment_spec:
-            yield "must be one of containers"
+            yield "must use the container runtime"
             return
         yield from _container_violations(container)
         if (name := container.container_name) and self._owners.owner_of_name(name) not in self._caller.stacks:
-            yield f"may not call its container {name}: those of a stack are called STACK_NAME"
+            yield f"is not allowed to use the container name {name} (expected STACK_NAME, where STACK is one of your stacks)"
         yield from self._image_violations(container.image)
         for mount in container.mounts:
             yield from _mount_violations(mount)
@@ -231,8 +234,8 @@ class _ConfinementPolicy:
             and self._owners.owner_of(target) not in self._caller.stacks
         ):
             yield (
-                f"may not use {kind_noun(kind)} {target.spec.name}, which is of no stack of yours "
-                f"(an admin opens it to all stacks by the label {SHARED_LABEL})"
+                f"is not allowed to use {kind_noun(kind)} {target.spec.name}, which is not in one of your stacks "
+                f"(an admin can share it with the label {SHARED_LABEL})"
             )
 
     def _alias_violations(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:
@@ -241,11 +244,14 @@ class _ConfinementPolicy:
         if network is not None and is_shared(network):
             for name in attachment.aliases:
                 if self._owners.owner_of_name(name) not in self._caller.stacks:
-                    yield f"may not have the alias {name} on network {network.spec.name}, which all stacks share: STACK_NAME may be one"
+                    yield (
+                        f"is not allowed to use the alias {name} on shared network {network.spec.name} (expected "
+                        "STACK_NAME, where STACK is one of your stacks)"
+                    )
 
     def _volume_violations(self, name: str) -> Iterator[str]:
         if self._owners.owner_of_name(name) not in self._caller.stacks:
-            yield f"may not use volume {name}: those of a stack are called STACK_NAME"
+            yield f"is not allowed to use volume {name} (expected STACK_NAME, where STACK is one of your stacks)"
 
     def _image_violations(self, name: str) -> Iterator[str]:
         """Reject other stacks' images. Nodes pull from the cluster registry over loopback, which requires no credentials."""
@@ -253,7 +259,7 @@ class _ConfinementPolicy:
             image = parse_reference(name)
             stack = self._owners.owner_of_repository(image.path) if _LOOPBACK_REGISTRY.match(image.domain) else ""
             if stack and stack not in self._caller.stacks:
-                yield f"may not use image {name}, which is stack {stack}'s"
+                yield f"is not allowed to use image {name}, which belongs to stack {stack}"
 
     def _forbidden_error(self, object: StoredObject, reason: str) -> Forbidden:
         kind, name = kind_noun(type(object)), object_name(object) or object.id
@@ -263,24 +269,24 @@ class _ConfinementPolicy:
 
 
 def _describe_role(identity: Caller) -> str:
-    return f"has the role {DEPLOY} for {', '.join(identity.stacks)}"
+    return f"has the {DEPLOY} role for {', '.join(identity.stacks)}"
 
 
 def _container_violations(container: ContainerSpec) -> Iterator[str]:
     for name, allowed in ALLOWED_CONTAINER_VALUES.items():
         if (value := getattr(container, name)) not in allowed:
-            yield f"may not have {name.replace('_', ' ')}" + (f" {value}" if isinstance(value, str) else "")
+            yield f"is not allowed to set {name.replace('_', ' ')}" + (f" {value}" if isinstance(value, str) else "")
     added = {f"CAP_{name.upper().removeprefix('CAP_')}" for name in container.capability_add}
     if extra := sorted(added.difference(DEFAULT_CAPABILITIES)):
-        yield f"may not have the capabilities {', '.join(extra)}"
+        yield f"is not allowed to add the capabilities {', '.join(extra)}"
     if container.privileges is not None and _weakens_security(container.privileges):
-        yield "may not change the seccomp profile, AppArmor or SELinux"
+        yield "is not allowed to change seccomp, AppArmor or SELinux settings"
     if any(option not in _ALLOWED_SECURITY_OPTIONS for option in container.security_opt):
-        yield f"may not have the security options {', '.join(container.security_opt)}"
+        yield f"is not allowed to set the security options {', '.join(container.security_opt)}"
     if container.oom_score_adj < 0:
-        yield "may not have a negative OOM score"
+        yield "is not allowed to set a negative OOM score adjustment"
     if any(hook.privileged for hook in (*container.post_start, *container.pre_stop)):
-        yield "may not have privileged hooks"
+        yield "is not allowed to run privileged hooks"
 
 
 def _weakens_security(privileges: Privileges) -> bool:
@@ -291,15 +297,18 @@ def _weakens_security(privileges: Privileges) -> bool:
 def _log_driver_violations(driver: Driver) -> Iterator[str]:
     """Check a log driver. An empty name selects the node's default, which may write to logs shared with host processes."""
     if driver.name not in ALLOWED_LOG_DRIVERS:
-        yield f"may not send its output elsewhere by the log driver {driver.name}"
+        yield f"is not allowed to use the log driver {driver.name}"
     allowed = _LOG_METADATA_OPTIONS if driver.name in ("json-file", "local") else ()
     if extra := [name for name in driver.options if name not in allowed and not _LOG_SIZE_OPTIONS.fullmatch(name)]:
-        yield f"may not have the log options {', '.join(extra)}: only sizes and numbers, and with json-file and local tag, labels and env"
+        yield (
+            f"is not allowed to set the log options {', '.join(extra)} (allowed are size and rotation options, plus "
+            "tag, labels and env with json-file or local)"
+        )
 
 
 def _mount_violations(mount: Mount) -> Iterator[str]:
     if mount.type not in ("volume", "tmpfs", "image"):
-        yield f"may not mount {mount.source or mount.target} of the node: use a volume"
+        yield f"is not allowed to mount {mount.source or mount.target} from the host (use a volume instead)"
     driver = mount.volume_options.driver_config if mount.volume_options else None
     if driver is not None and (driver.name not in ("", "local") or driver.options):
-        yield "may not have volumes with a driver's options, which can name a folder or a disk of the node"
+        yield "is not allowed to set a volume driver or driver options, which can expose host directories and devices"

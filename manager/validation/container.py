@@ -38,7 +38,9 @@ def check_container(spec: ContainerSpec) -> None:
     check_isolation(spec.isolation)
     for config in spec.configs:
         if config.runtime is not None:
-            raise Unsupported("configs for the runtime (credential specs) are not supported: give the config a File")
+            raise Unsupported(
+                "runtime configs (credential specs) are not supported: specify a File target for the config"
+            )
     check_file_targets("secret", [(ref.secret_name, ref.secret_id, ref.file) for ref in spec.secrets])
     check_file_targets("config", [(ref.config_name, ref.config_id, ref.file) for ref in spec.configs])
 
@@ -69,7 +71,7 @@ def check_file_targets(kind: str, references: Iterable[tuple[str, str, FileTarge
 
 def _check_privileges(privileges: Privileges) -> None:
     if privileges.credential_spec is not None:
-        raise Unsupported("credential specs are for Windows and not supported")
+        raise Unsupported("credential specs are a Windows feature and are not supported")
 
 
 def _check_dns_and_hosts(spec: ContainerSpec) -> None:
@@ -101,11 +103,11 @@ def _check_mount(mount: Mount) -> None:
     if mount.type == "image":
         _check_image(mount.source)
     if not mount.target.startswith("/") and "{{" not in mount.target and not (mount.anonymous and mount.target):
-        raise InvalidArgument(f"invalid mount target {mount.target!r}: an absolute path is needed")
+        raise InvalidArgument(f"invalid mount target {mount.target!r}: must be an absolute path")
     if mount.type == "bind" and not mount.source.startswith("/"):
-        raise InvalidArgument(f"invalid bind mount source {mount.source!r}: an absolute path is needed")
+        raise InvalidArgument(f"invalid bind mount source {mount.source!r}: must be an absolute path")
     if mount.type == "tmpfs" and mount.source:
-        raise InvalidArgument("invalid tmpfs mount: it has no source")
+        raise InvalidArgument("invalid tmpfs mount: source must not be specified")
     for type, options in (
         ("bind", mount.bind_options),
         ("volume", mount.volume_options),
@@ -113,7 +115,9 @@ def _check_mount(mount: Mount) -> None:
         ("image", mount.image_options),
     ):
         if options is not None and type != mount.type:
-            raise InvalidArgument(f"invalid mount {mount.target}: {type} options on a mount of type {mount.type}")
+            raise InvalidArgument(
+                f"invalid mount {mount.target}: {type} options cannot be used with mount type {mount.type}"
+            )
     _check_volume_labels(mount)
 
 
@@ -127,7 +131,7 @@ def _check_volume_labels(mount: Mount) -> None:
     if placement_labels(labels) and not is_placeable(mount):
         label = next(iter(placement_labels(labels)))
         raise InvalidArgument(
-            f"invalid mount {mount.target}: label {label} is for volumes with a name and without driver options"
+            f"invalid mount {mount.target}: label {label} requires a named volume without driver options"
         )
 
 
@@ -161,13 +165,13 @@ def _extension_errors(spec: ContainerSpec) -> Iterator[str]:
     except ValueError as error:
         yield str(error)
     if spec.on_unhealthy not in ("", REPLACE, CONTINUE):
-        yield f"OnUnhealthy {spec.on_unhealthy!r} is not known: use {REPLACE} or {CONTINUE}"
+        yield f"invalid OnUnhealthy value {spec.on_unhealthy!r}: use {REPLACE} or {CONTINUE}"
     for hook in (*spec.post_start, *spec.pre_stop):
         if not hook.command:
-            yield "a command after the start or before the stop is empty"
+            yield "post-start and pre-stop hooks require a command"
     for device in spec.devices:
         if not device.path_on_host.startswith("/"):
-            yield f"invalid device {device.path_on_host!r}: an absolute path is needed"
+            yield f"invalid device {device.path_on_host!r}: must be an absolute path"
 
 
 def _namespace_errors(spec: ContainerSpec) -> Iterator[str]:
@@ -180,7 +184,7 @@ def _namespace_errors(spec: ContainerSpec) -> Iterator[str]:
         ("cgroup namespace", spec.cgroupns_mode, ("private", "host")),
     ):
         if mode and mode not in allowed:
-            yield f"invalid {name} mode {mode!r}: a service takes {', '.join(allowed)}"
+            yield f"invalid {name} mode {mode!r}: services support {', '.join(allowed)}"
 
 
 def _resource_errors(spec: ContainerSpec) -> Iterator[str]:
@@ -190,7 +194,7 @@ def _resource_errors(spec: ContainerSpec) -> Iterator[str]:
         yield "CPU shares, periods and runtimes cannot be negative"
     weights = (spec.blkio_weight, *(device.weight for device in spec.blkio_weight_device))
     if any(weight and not 10 <= weight <= 1000 for weight in weights):
-        yield "invalid block I/O weight: it is from 10 to 1000"
+        yield "invalid block I/O weight: must be between 10 and 1000"
 
 
 def _name_errors(spec: ContainerSpec) -> Iterator[str]:
@@ -200,6 +204,6 @@ def _name_errors(spec: ContainerSpec) -> Iterator[str]:
         yield f"invalid pull policy {spec.pull_policy!r}: use {', '.join(PULL_POLICIES)}"
     for link in spec.links:
         if not _LINK_PATTERN.fullmatch(link):
-            yield f"invalid link {link!r}: write it as service:alias"
+            yield f"invalid link {link!r}: expected service:alias"
     if "" in spec.annotations:
-        yield "an annotation needs a name"
+        yield "annotation names cannot be empty"

@@ -31,5 +31,5 @@ def check_file_name(kind: str, name: str) -> None:
 
 def check_labels(labels: dict[str, str]) -> None:
     if "" in labels:
-        raise InvalidArgument("invalid labels: a label needs a name")
+        raise InvalidArgument("invalid labels: label names cannot be empty")
     input_limits.check_user_labels(labels)

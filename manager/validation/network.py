@@ -22,14 +22,11 @@ SUPPORTED_OPTIONS = (VNI_OPTION, MTU_OPTION, MTU_OPTION_ALIAS, ENCRYPTED)
 
 
 def check_network(view: View, spec: NetworkSpec) -> None:
-    """Validate a new network.
-
-    Raises InvalidArgument, Conflict (overlapping subnet or duplicate VXLAN ID), Forbidden (second ingress network).
-    """
+    """Raises InvalidArgument, Conflict (overlapping subnet or duplicate VXLAN ID) or Forbidden (second ingress network)."""
     check_name("network", spec.name)
     check_labels(spec.labels)
     if spec.driver != "overlay":
-        raise InvalidArgument(f"the driver {spec.driver!r} makes no networks for the whole cluster: use overlay")
+        raise InvalidArgument(f"driver {spec.driver!r} does not support swarm-scoped networks: use overlay")
     if spec.config_only or spec.config_from:
         raise Unsupported("configuration-only networks are not supported for overlay networks")
     if spec.ingress and any(network.spec.ingress for network in view.all(Network)):
@@ -54,14 +51,16 @@ def check_network(view: View, spec: NetworkSpec) -> None:
             subnet = _check_pool(pool, taken)
             taken.append((subnet, f"{subnet} of network {spec.name}"))
         elif pool.gateway or pool.ip_range or pool.auxiliary_addresses:
-            raise InvalidArgument("invalid IPAM configuration: a subnet is needed beside a gateway, range or address")
+            raise InvalidArgument(
+                "invalid IPAM configuration: a gateway, IP range or auxiliary address requires a subnet"
+            )
 
 
 def _check_options(options: dict[str, str]) -> None:
     for name in options:
         if name not in SUPPORTED_OPTIONS:
             raise Unsupported(
-                f"unknown option {name!r} of an overlay network: known are {', '.join(SUPPORTED_OPTIONS)}"
+                f"unknown overlay network option {name!r}: supported options are {', '.join(SUPPORTED_OPTIONS)}"
             )
     configured_mtu(options)
 
@@ -71,10 +70,11 @@ def _check_vni(view: View, options: dict[str, str]) -> None:
     if not vni:
         return
     if not vni.isdecimal() or not 0 < int(vni) < 1 << 24:
-        raise InvalidArgument(f"invalid VXLAN id {vni!r}: a number from 1 to {(1 << 24) - 1} is needed")
+        raise InvalidArgument(f"invalid VXLAN ID {vni!r}: must be between 1 and {(1 << 24) - 1}")
     if other := next((network for network in view.all(Network) if network.vni == int(vni)), None):
         raise Conflict(
-            f"VXLAN id {vni} is that of {redact_if_hidden(view, other, f'network {other.spec.name}')}: choose another one, or none"
+            f"VXLAN ID {vni} is already in use by {redact_if_hidden(view, other, f'network {other.spec.name}')}: "
+            "choose another ID or omit it"
         )
 
 
@@ -85,29 +85,29 @@ def _check_wireguard_ports(view: View) -> None:
         if service := published.get((protocol, number)):
             owner = redact_if_hidden(view, service, f"service '{service.spec.name}'")
             raise Conflict(
-                f"port '{number}/{protocol}' is published by {owner}, and an encrypted network needs it for {purpose}: "
-                "publish another one, or change the nodes' wireguard-port"
+                f"port '{number}/{protocol}' is published by {owner}, but an encrypted network needs it for "
+                f"{purpose}: publish another port, or change wireguard-port on the nodes"
             )
 
 
 def _check_pool(pool: IPAMPool, taken: Sequence[tuple[Subnet, str]]) -> Subnet:
     subnet = _parse_subnet(pool.subnet)
     if subnet.num_addresses < 4:
-        raise InvalidArgument(f"invalid subnet {pool.subnet}: it is too small for a network")
+        raise InvalidArgument(f"invalid subnet {pool.subnet}: must contain at least 4 addresses")
     for other, owner in taken:
         if subnet.overlaps(other):
             raise Conflict(
                 f"invalid subnet {pool.subnet}: Pool overlaps with other one on this address space ({owner})"
             )
     if pool.ip_range and not _is_subnet_of(_parse_subnet(pool.ip_range), subnet):
-        raise InvalidArgument(f"invalid range {pool.ip_range}: it is not inside of subnet {pool.subnet}")
+        raise InvalidArgument(f"invalid range {pool.ip_range}: not within subnet {pool.subnet}")
     for address in filter(None, (pool.gateway, *pool.auxiliary_addresses.values())):
         try:
             inside = ip_address(address) in subnet
         except ValueError:
             inside = False
         if not inside:
-            raise InvalidArgument(f"invalid address {address}: it is not inside of subnet {pool.subnet}")
+            raise InvalidArgument(f"invalid address {address}: not within subnet {pool.subnet}")
     return subnet
 
 

@@ -51,7 +51,7 @@ def normalize_service_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
     networks = [_resolve_attachment(view, spec, attachment) for attachment in requested]
     targets = [attachment.target for attachment in networks]
     if len(set(targets)) < len(targets):
-        raise InvalidArgument("invalid networks: a network is named twice")
+        raise InvalidArgument("invalid networks: the same network is specified more than once")
     template = replace(spec.task_template, networks=networks, runtime="container")
     web = [_resolve_route_files(view, route) for route in normalize_routes(spec.web)]
     spec = replace(spec, task_template=template, mode=_with_job_defaults(spec.mode), web=web)
@@ -59,7 +59,6 @@ def normalize_service_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 
 def _resolve_route_files(view: View, route: WebRoute) -> WebRoute:
-    """Return the route with its secret and config names resolved to IDs."""
     return replace(
         route,
         certificate=route.certificate and _resolve_id(view, Secret, route.certificate),
@@ -77,7 +76,6 @@ def _resolve_id(view: View, kind: type[FileT], name: str) -> str:
 
 
 def _with_job_defaults(mode: ServiceMode) -> ServiceMode:
-    """Fill in a replicated job's default concurrency and completion count."""
     job = mode.replicated_job
     if job is None:
         return mode
@@ -111,8 +109,8 @@ def check_references(view: View, spec: ServiceSpec, old: ServiceSpec) -> None:
             raise InvalidArgument(f"config not found: {name}", ("config", name))
     if (port := _unroutable_port(view, spec)) and not _unroutable_port(view, old):
         raise InvalidArgument(
-            f"port {port.published_port or port.target_port} cannot be published: the service's tasks are on their node's own "
-            "network, where what they listen on is open without it. Leave the port out, or put the service on an overlay network"
+            f"port {port.published_port or port.target_port} cannot be published: the service uses the host network, so its "
+            "ports are already exposed. Remove the port, or attach the service to an overlay network"
         )
 
 
@@ -129,7 +127,7 @@ def _resolve_attachment(view: View, spec: ServiceSpec, attachment: NetworkAttach
     network = find_object(view, Network, attachment.target)
     if network is None:
         raise NotFound(
-            f"network {attachment.target} not found: services need a network of the whole swarm: create it with the driver overlay",
+            f"network {attachment.target} not found: services require a swarm-scoped network, so create it with the overlay driver",
             ("network", attachment.target),
         )
     if network.spec.ingress:
@@ -149,7 +147,7 @@ def _validate_mac(spec: ServiceSpec, network: Network, attachment: NetworkAttach
         raise InvalidArgument(str(error)) from None
     if network.spec.driver != "overlay":
         raise InvalidArgument(
-            f"invalid address {mac}: tasks on network {network.spec.name} have no interface of their own"
+            f"invalid address {mac}: tasks on network {network.spec.name} have no dedicated interface"
         )
     _check_single_task(spec, mac)
     subnets = [ipaddress.ip_network(pool.subnet) for pool in network.ipam.config if pool.subnet]
@@ -168,10 +166,12 @@ def _check_single_task(spec: ServiceSpec, address: str) -> None:
         or mode.replicated_job
         or (mode.replicated and (mode.replicated.replicas or 0) > 1)
     ):
-        raise InvalidArgument(f"invalid address {address}: only a service of one replica can choose it")
+        raise InvalidArgument(
+            f"invalid address {address}: a static address requires a replicated service with at most one replica"
+        )
     if spec.update_config is not None and spec.update_config.order == "start-first":
         raise InvalidArgument(
-            f"invalid address {address}: with the update order start-first, two tasks would need it at once: use stop-first"
+            f"invalid address {address}: a static address cannot be used with the start-first update order: use stop-first"
         )
 
 
@@ -185,11 +185,11 @@ def _check_static_ip(spec: ServiceSpec, network: Network, address: str) -> None:
     except ValueError:
         raise InvalidArgument(f"invalid address {address!r} on network {network.spec.name}") from None
     if not in_subnet:
-        raise InvalidArgument(f"invalid address {address}: it is in no subnet of network {network.spec.name}")
+        raise InvalidArgument(f"invalid address {address}: not within any subnet of network {network.spec.name}")
 
 
 def reserved_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, str]]:
-    """Yield (protocol, port, purpose) for each port that the cluster itself uses. `encrypts` includes the WireGuard ports."""
+    """Yield (protocol, port, purpose) for each port that the cluster itself uses."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None or cluster.implicit:
         return
@@ -197,11 +197,11 @@ def reserved_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, st
     for node in view.all(Node):
         name = node_name(node)
         manager = node.manager_status.addr if node.manager_status else ""
-        for address, purpose in ((manager, "the manager"), (node.description.peers, "the images for other nodes")):
+        for address, purpose in ((manager, "the manager"), (node.description.peers, "image distribution")):
             if (port := address.rpartition(":")[2]).isdigit():
                 yield "tcp", int(port), f"{purpose} on node {name}"
         if encrypts and (wireguard := node.description.wireguard):
-            yield "udp", wireguard.port, f"what is encrypted for node {name}"
+            yield "udp", wireguard.port, f"WireGuard on node {name}"
 
 
 def check_published_ports(view: View, spec: ServiceSpec, service_id: str = "") -> None:
@@ -214,7 +214,7 @@ def check_published_ports(view: View, spec: ServiceSpec, service_id: str = "") -
         view, encrypts=any(network.encrypted for network in view.all(Network))
     ):
         if f"{number}/{protocol}" in requested:
-            raise InvalidArgument(f"port '{number}/{protocol}' is already in use by the cluster itself: {purpose}")
+            raise InvalidArgument(f"port '{number}/{protocol}' is already in use by the cluster for {purpose}")
     others = [other for key in requested for other in view.find(Service, "port", key) if other.id != service_id]
     existing = view.get(Service, service_id)
     old_keys = {port_key(port) for port in ports_of_service(existing)} if existing else set()

@@ -11,12 +11,11 @@ from manager.validation.names import check_file_name, check_labels
 def check_secret(spec: SecretSpec) -> None:
     """Validate a secret whose `spec.data` is still plaintext. Raises InvalidArgument."""
     if spec.driver is not None:
-        raise Unsupported(f"secret driver {spec.driver.name!r} is not supported: give the secret's data")
+        raise Unsupported(f"secret driver {spec.driver.name!r} is not supported: provide the secret data directly")
     _check_file_spec("secret", spec, MAX_SECRET)
 
 
 def check_config(spec: ConfigSpec) -> None:
-    """Validate a config. Raises InvalidArgument."""
     _check_file_spec("config", spec, MAX_CONFIG)
 
 

@@ -23,7 +23,6 @@ DEPENDENCY_CONDITIONS = ("started", "healthy", "completed")
 
 
 def check_service(spec: ServiceSpec) -> None:
-    """Raise InvalidArgument with a user-facing message if the spec is invalid."""
     check_service_name(spec.name)
     check_labels(spec.labels)
     _check_mode(spec)
@@ -43,31 +42,32 @@ def _check_dependencies(spec: ServiceSpec) -> None:
     names = [dependency.service for dependency in spec.depends_on]
     for name, count in Counter(names).items():
         if not name or count > 1:
-            problem = f"names {name} {count} times" if name else "needs the names of services"
+            problem = f"lists {name} {count} times" if name else "entries require a service name"
             raise InvalidArgument(f"ServiceSpec: DependsOn {problem}")
     for dependency in spec.depends_on:
         if dependency.condition not in DEPENDENCY_CONDITIONS:
             raise InvalidArgument(
-                f"ServiceSpec: invalid condition {dependency.condition!r} of {dependency.service}: use {', '.join(DEPENDENCY_CONDITIONS)}"
+                f"ServiceSpec: invalid condition {dependency.condition!r} for dependency {dependency.service}: use "
+                f"{', '.join(DEPENDENCY_CONDITIONS)}"
             )
 
 
 def check_task(task: TaskSpec) -> None:
     if task.plugin_spec is not None or task.runtime == "plugin":
-        raise Unsupported("services of plugins are not supported: use a container")
+        raise Unsupported("plugin services are not supported: use a container")
     if task.network_attachment_spec is not None or task.runtime == "attachment":
-        raise InvalidArgument("TaskSpec: the cluster itself creates network attachments, not a service")
+        raise InvalidArgument("TaskSpec: services cannot use the network attachment runtime")
     if task.runtime not in ("", "container"):
         raise InvalidArgument(f"TaskSpec: unknown runtime {task.runtime!r}: use container")
     if task.container_spec is None:
-        raise InvalidArgument("TaskSpec: missing runtime: a ContainerSpec is needed")
+        raise InvalidArgument("TaskSpec: missing runtime: a ContainerSpec is required")
     check_container(task.container_spec)
     if task.resources is not None:
         _check_resources(task.resources.limits or Limit(), task.resources.reservations or Reservation())
         _check_swap(task.resources)
     limits, container = task.resources.limits if task.resources else None, task.container_spec
     if limits is not None and limits.nano_cpus and (container.cpu_period or container.cpu_quota):
-        raise InvalidArgument("a limit of CPUs cannot be set together with a CPU period or quota: choose one of them")
+        raise InvalidArgument("a CPU limit cannot be combined with a CPU period or quota: set only one of them")
     _check_restart(task.restart_policy or TaskRestartPolicy())
     _check_placement(task.placement or Placement())
 
@@ -76,13 +76,13 @@ def _check_mode(spec: ServiceSpec) -> None:
     mode = spec.mode
     modes = [m for m in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job) if m is not None]
     if len(modes) > 1:
-        raise InvalidArgument("invalid service mode: a service has one mode only")
+        raise InvalidArgument("invalid service mode: only one mode can be set")
     if mode.replicated_job and mode.replicated_job.max_concurrent == 0:
         raise InvalidArgument("invalid service mode: MaxConcurrent of a job must be at least 1")
     if (mode.replicated_job or mode.global_job) and (spec.update_config or spec.rollback_config):
         raise InvalidArgument("update and rollback configurations are not allowed for services in a job mode")
     if spec.one_by_one and (mode.global_ or mode.replicated_job or mode.global_job):
-        raise InvalidArgument("invalid service mode: only replicated services start one by one")
+        raise InvalidArgument("invalid service mode: one-by-one requires a replicated service")
 
 
 def _check_schedule(spec: ServiceSpec) -> None:
@@ -90,9 +90,7 @@ def _check_schedule(spec: ServiceSpec) -> None:
     if schedule is None:
         return
     if not spec.mode.replicated_job and not spec.mode.global_job:
-        raise InvalidArgument(
-            "invalid service mode: only jobs have a schedule: use the mode replicated-job or global-job"
-        )
+        raise InvalidArgument("invalid service mode: a schedule requires mode replicated-job or global-job")
     if schedule.overlap not in ("", *OVERLAPS):
         raise InvalidArgument(f"invalid overlap {schedule.overlap!r}: use {', '.join(OVERLAPS)}")
     if schedule.start_deadline < 0:
@@ -121,11 +119,11 @@ def _check_resources(limits: Limit, reservations: Reservation) -> None:
         if part.memory_bytes and part.memory_bytes < MIN_MEMORY:
             raise InvalidArgument(f"invalid memory value {part.memory_bytes}: Must be at least 4MiB")
     if limits.pids < 0:
-        raise InvalidArgument(f"invalid pids value {limits.pids}: it must not be negative")
+        raise InvalidArgument(f"invalid pids value {limits.pids}: must not be negative")
     for resource in reservations.generic_resources:
         kind = resource.named.kind if resource.named else resource.discrete.kind if resource.discrete else ""
         if not kind or (resource.discrete and resource.discrete.value < 1):
-            raise InvalidArgument("invalid generic resource: a kind and a number of at least 1 are needed")
+            raise InvalidArgument("invalid generic resource: a kind and a count of at least 1 are required")
 
 
 def _check_restart(policy: TaskRestartPolicy) -> None:
@@ -141,18 +139,18 @@ def _check_placement(placement: Placement) -> None:
         parse_constraint(constraint)
     for preference in placement.preferences:
         if preference.spread is None or not preference.spread.spread_descriptor:
-            raise InvalidArgument("invalid placement preference: it needs a Spread with its SpreadDescriptor")
+            raise InvalidArgument("invalid placement preference: Spread.SpreadDescriptor is required")
     if placement.pinned is not None and not placement.pinned.node_id:
-        raise InvalidArgument("invalid placement: Pinned needs the id of a node")
+        raise InvalidArgument("invalid placement: Pinned requires a node ID")
 
 
 def _check_canary(spec: ServiceSpec) -> None:
     if spec.canary is None:
         return
     if spec.mode.replicated_job or spec.mode.global_job:
-        raise InvalidArgument("invalid service mode: updates of a job have no canary")
+        raise InvalidArgument("invalid service mode: jobs do not support canary updates")
     if not spec.canary.tasks:
-        raise InvalidArgument("update-then needs update-canary: how many tasks an update replaces first")
+        raise InvalidArgument("update-then requires update-canary, the number of tasks to update first")
     if spec.canary.quiet < 0:
         raise InvalidArgument("update-then cannot be negative")
 
@@ -178,12 +176,12 @@ def _check_endpoint(spec: EndpointSpec) -> None:
         raise InvalidArgument(f"invalid endpoint mode {spec.mode!r}: use vip or dnsrr")
     for port in spec.ports:
         if port.protocol not in ("tcp", "udp", "sctp"):
-            raise InvalidArgument(f"invalid protocol {port.protocol!r} of a published port: use tcp, udp or sctp")
+            raise InvalidArgument(f"invalid protocol {port.protocol!r} for a published port: use tcp, udp or sctp")
         if port.publish_mode not in ("ingress", "host"):
             raise InvalidArgument(f"invalid publish mode {port.publish_mode!r}: use ingress or host")
         if not 0 < port.target_port <= MAX_PORT or not 0 <= port.published_port <= MAX_PORT:
             raise InvalidArgument(
-                f"invalid port {port.published_port}:{port.target_port}: ports are from 1 to {MAX_PORT}"
+                f"invalid port {port.published_port}:{port.target_port}: ports must be between 1 and {MAX_PORT}"
             )
         if spec.mode == "dnsrr" and port.publish_mode == "ingress":
             raise InvalidArgument("EndpointSpec: port published with ingress mode can't be used with dnsrr mode")
@@ -196,31 +194,32 @@ def _check_endpoint(spec: EndpointSpec) -> None:
 def _check_host_ip(port: PortConfig, prefix: str) -> None:
     if port.publish_mode != "host":
         raise InvalidArgument(
-            f"{prefix}: an address is for mode host: in mode ingress a port is open at all addresses of all nodes"
+            f"{prefix}: a host IP requires mode=host, because ingress ports listen on all addresses of all nodes"
         )
     try:
         ip_address(port.host_ip)
     except ValueError:
-        raise InvalidArgument(f"{prefix}: {port.host_ip!r} is no IP address") from None
+        raise InvalidArgument(f"{prefix}: {port.host_ip!r} is not a valid IP address") from None
 
 
 def _check_port_routing(port: PortConfig) -> None:
-    """Check a port's routing options: policy, PROXY protocol, host IP and health port."""
     prefix = f"invalid port {port.published_port}:{port.target_port}"
     if port.policy not in ("", "local"):
-        raise InvalidArgument(f"{prefix}: policy is local, or none for tasks on all nodes, not {port.policy!r}")
+        raise InvalidArgument(
+            f"{prefix}: unknown policy {port.policy!r}: use local, or omit it to route to tasks on all nodes"
+        )
     if port.proxy_protocol not in ("", "v1", "v2"):
-        raise InvalidArgument(f"{prefix}: proxy-protocol is v1 or v2, not {port.proxy_protocol!r}")
+        raise InvalidArgument(f"{prefix}: proxy-protocol must be v1 or v2, not {port.proxy_protocol!r}")
     if port.host_ip:
         _check_host_ip(port, prefix)
     if port.publish_mode == "host" and (port.policy or port.proxy_protocol):
         option = "policy=local" if port.policy else "proxy-protocol"
         raise InvalidArgument(
-            f"{prefix}: {option} is for mode ingress: with mode=host a port leads to one task, which sees the client anyway"
+            f"{prefix}: {option} requires mode=ingress; with mode=host, the task already sees the client address"
         )
     if port.proxy_protocol and port.protocol != "tcp":
-        raise InvalidArgument(f"{prefix}: the PROXY protocol is for tcp, not for {port.protocol}")
+        raise InvalidArgument(f"{prefix}: the PROXY protocol requires tcp, not {port.protocol}")
     if port.health_port and port.policy != "local":
-        raise InvalidArgument(f"{prefix}: a health port needs policy=local: without it, every node answers")
+        raise InvalidArgument(f"{prefix}: a health port requires policy=local")
     if not 0 <= port.health_port <= MAX_PORT:
-        raise InvalidArgument(f"{prefix}: health port {port.health_port} is not from 1 to {MAX_PORT}")
+        raise InvalidArgument(f"{prefix}: health port {port.health_port} must be between 1 and {MAX_PORT}")

@@ -57,7 +57,9 @@ def check_init_request(request: InitRequest) -> None:
         except ValueError as error:
             raise InvalidArgument(f"invalid default address pool {pool!r}: {error}") from None
         if not network.prefixlen <= (request.subnet_size or 24) <= 29:
-            raise InvalidArgument(f"invalid subnet size {request.subnet_size}: it does not fit pool {pool}")
+            raise InvalidArgument(
+                f"invalid subnet size {request.subnet_size} for pool {pool}: must be between {network.prefixlen} and 29"
+            )
 
 
 def check_cluster_spec(spec: ClusterSpec) -> None:
@@ -67,11 +69,11 @@ def check_cluster_spec(spec: ClusterSpec) -> None:
     if spec.dispatcher.heartbeat_period <= 0:
         raise InvalidArgument("dispatcher: heartbeat period must be greater than zero")
     if (spec.raft.election_tick, spec.raft.heartbeat_tick) != (RaftConfig().election_tick, RaftConfig().heartbeat_tick):
-        raise Unsupported("the managers choose Raft's ticks themselves: leave ElectionTick and HeartbeatTick out")
+        raise Unsupported("Raft ticks are not configurable: omit ElectionTick and HeartbeatTick")
     driver = spec.task_defaults.log_driver
     if driver is not None and (driver.name not in ("", "json-file") or driver.options):
         raise Unsupported(
-            "the swarm has no log driver of its own: name it by `service create --log-driver`, or in the nodes' settings"
+            "a swarm-wide default log driver is not supported: use `service create --log-driver` or the node settings"
         )
 
 
@@ -82,6 +84,6 @@ def _check_ca(config: CAConfig) -> None:
         if ca.protocol != "cfssl":
             raise InvalidArgument(f"invalid external CA: unknown protocol {ca.protocol!r}: use cfssl")
         if not ca.url.startswith("https://"):
-            raise InvalidArgument(f"invalid external CA {ca.url!r}: an https:// URL is needed")
+            raise InvalidArgument(f"invalid external CA {ca.url!r}: the URL must start with https://")
         if ca.options:
-            raise Unsupported(f"unknown option of external CA {ca.url}: {', '.join(ca.options)}")
+            raise Unsupported(f"unsupported options for external CA {ca.url}: {', '.join(ca.options)}")

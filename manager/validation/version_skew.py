@@ -38,10 +38,7 @@ from manager.store.base import Event, View
 
 
 class GatedKind(NamedTuple):
-    """An object kind that some supported older releases lack.
-
-    Managers advertise support through the feature flag `field` (common/model/feature_gates.py). `what` names the kind in messages.
-    """
+    """An object kind that older releases lack. Managers advertise `feature` (common/model/feature_gates.py) if they have it."""
 
     kind: type[Any]
     field: str
@@ -49,18 +46,18 @@ class GatedKind(NamedTuple):
 
 
 GATED_KINDS = (
-    GatedKind(Stack, CONTAINER_EXTENSIONS[0], "revisions of stacks"),
-    GatedKind(VolumeHome, VOLUME_PLACEMENTS, "homes of volumes"),
+    GatedKind(Stack, CONTAINER_EXTENSIONS[0], "stack revisions"),
+    GatedKind(VolumeHome, VOLUME_PLACEMENTS, "volume placements"),
     GatedKind(User, USERS, "users"),
-    GatedKind(Receiver, RECEIVERS, "receivers of messages"),
-    GatedKind(BackupTarget, BACKUP_TARGETS, "targets of backups"),
-    GatedKind(RegistryAccount, REGISTRY_CREDENTIALS, "accounts for registries"),
-    GatedKind(WebCertificate, WEB, "certificates of web addresses"),
+    GatedKind(Receiver, RECEIVERS, "notification receivers"),
+    GatedKind(BackupTarget, BACKUP_TARGETS, "backup targets"),
+    GatedKind(RegistryAccount, REGISTRY_CREDENTIALS, "registry credentials"),
+    GatedKind(WebCertificate, WEB, "web certificates"),
 )
 _GATED_SERVICE_FEATURES = (
     (SCHEDULES, "schedules", attrgetter("schedule")),
-    (AUTOSCALE, "services that follow the load", attrgetter("autoscale")),
-    (CANARY, "updates with a canary", attrgetter("canary")),
+    (AUTOSCALE, "autoscaling", attrgetter("autoscale")),
+    (CANARY, "canary updates", attrgetter("canary")),
 )
 
 
@@ -78,7 +75,7 @@ def find_outdated_manager(view: View, field: str) -> str:
 def check_managers_support(view: View, field: str, label: str) -> None:
     """Raise Conflict if a manager lacks the feature `field`. `label` names the feature in the message."""
     if older := find_outdated_manager(view, field):
-        raise Conflict(f"manager {older} is of an earlier release, which knows no {label}: upgrade it first")
+        raise Conflict(f"manager {older} runs an older release that does not support {label}: upgrade it first")
 
 
 def describe_unreadable_objects(view: View, features: Collection[str]) -> str:
@@ -112,4 +109,6 @@ def check_new_manager(view: View, subject: str, features: Collection[str]) -> No
     if text := " and ".join(
         filter(None, (describe_unreadable_objects(view, features), describe_ignored_settings(view, features)))
     ):
-        raise Conflict(f"{subject} is of an earlier release, which knows no {text}: upgrade it first, or remove them")
+        raise Conflict(
+            f"{subject} runs an older release that does not support {text}: upgrade it first, or remove them"
+        )

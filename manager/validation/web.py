@@ -22,13 +22,13 @@ def check_routes(spec: ServiceSpec) -> None:
         raise InvalidArgument(str(error)) from None
     if routes and spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr":
         raise InvalidArgument(
-            f"web address {routes[0].host_path} needs the endpoint mode vip: with dnsrr no node leads to the service"
+            f"route {routes[0].host_path} requires endpoint mode vip: the proxy cannot reach a dnsrr service"
         )
     for route in routes:
         check_route(route)
     names = [route.host_path for route in routes]
     if duplicate := next((name for name in names if names.count(name) > 1), ""):
-        raise InvalidArgument(f"web address {duplicate} is named twice")
+        raise InvalidArgument(f"route {duplicate} is specified more than once")
 
 
 def check_routes_available(view: View, spec: ServiceSpec, service_id: str = "") -> None:
@@ -38,7 +38,7 @@ def check_routes_available(view: View, spec: ServiceSpec, service_id: str = "") 
             if other.id != service_id and not (route.weight and _route_weight(other, route.host_path)):
                 owner = redact_if_hidden(view, other, f"service '{other.spec.name}' ({other.id})")
                 raise InvalidArgument(
-                    f"web address {route.host_path} is already in use by {owner}: choose another one, or give both a weight to share it",
+                    f"route {route.host_path} is already in use by {owner}: choose another route, or set a weight on both to share it",
                     ("service", other.id),
                 )
 
@@ -57,8 +57,8 @@ def check_proxy_port_conflict(view: View, ports: Container[str]) -> None:
             if route := next(
                 (route for route in explicit_routes(service.spec) if not is_private_hostname(route.host)), None
             ):
-                owner = redact_if_hidden(view, service, f"service '{service.spec.name}', for {route.host_path}")
+                owner = redact_if_hidden(view, service, f"service '{service.spec.name}' ({route.host_path})")
                 raise InvalidArgument(
-                    f"port '{port}' is already in use by the web addresses of {owner}: give this service a web address, too, by --web",
+                    f"port '{port}' is already in use by the proxy for {owner}: expose this service with --web instead",
                     ("service", service.id),
                 )

@@ -12,9 +12,11 @@ from common.host import requirements
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
 from shoal.install import steps
 
-_INSTALLED_MESSAGE = f"""Shoal runs: try `shoal info`. Members of its group can use it without being root, and have the same rights as root:
-  usermod --append --groups {DEFAULT_GROUP} NAME"""
-_REMOVED_MESSAGE = f"Running containers continue, and all data stays in {DEFAULT_ROOT}."
+_INSTALLED_MESSAGE = (
+    "Shoal is running. Try `shoal info`. To use it without sudo, add a user to its group, which grants root-level "
+    f"privileges:\n  usermod --append --groups {DEFAULT_GROUP} NAME"
+)
+_REMOVED_MESSAGE = f"Running containers were not stopped, and all data remains in {DEFAULT_ROOT}."
 
 
 def main(argv: Sequence[str]) -> int:
@@ -26,7 +28,7 @@ def main(argv: Sequence[str]) -> int:
             _print_plan(plan, remove=args.remove)
             return 0
         if os.geteuid() != 0:
-            raise ShoalError("setup needs root")
+            raise ShoalError("setup must run as root")
         for step in plan:
             _print_line(f"+ {step.text}")
             step.do()
@@ -46,39 +48,43 @@ def main(argv: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="shoald setup",
-        description="Make this machine a node: the programs that Shoal needs, the group that may use it, its systemd unit, and limits of "
-        "the kernel.",
+        description=(
+            "Set up this host as a Shoal node: install the required packages, create the group and the systemd "
+            "unit, and raise kernel limits."
+        ),
     )
-    parser.add_argument("--yes", action="store_true", help="do it; without this flag, only show what would be done")
+    parser.add_argument("--yes", action="store_true", help="Apply the changes (default: only show them)")
     parser.add_argument(
-        "--remove", action="store_true", help="remove the unit, the group and what raises the limits; all data stays"
+        "--remove",
+        action="store_true",
+        help="Remove the systemd unit, the group and the sysctl file, but keep all data",
     )
     return parser
 
 
 def _print_plan(plan: Sequence[steps.SetupStep], *, remove: bool) -> None:
     if not remove and (missing := requirements.missing_requirements()):
-        _print_line("Missing on this machine:")
+        _print_line("Missing dependencies:")
         for requirement in missing:
             _print_line(f"  {requirement.name:18}{requirement.purpose}")
     if not remove and (owner := steps.shoald_path().stat().st_uid):
         _print_line(
-            f"{steps.shoald_path()} belongs to user {owner}, who can become root by changing it: better install Shoal as root."
+            f"Warning: {steps.shoald_path()} is owned by user {owner}, who can gain root by modifying it. Install Shoal as root instead."
         )
     if plan:
         _print_line(
-            f"Nothing is done yet. `{steps.shoald_path()} setup {'--remove ' if remove else ''}--yes`, as root, does:"
+            f"No changes were made. Run `{steps.shoald_path()} setup {'--remove ' if remove else ''}--yes` as root to apply these steps:"
         )
         for step in plan:
             _print_line(f"  {step.text}")
     else:
-        _print_line("Nothing is left to do.")
+        _print_line("Nothing to do.")
     if not remove and not steps.SYSTEMD_RUN_DIR.is_dir():
         _print_line(_no_systemd_message())
 
 
 def _no_systemd_message() -> str:
-    return f"This machine has no systemd: let its own init run {steps.shoald_path()}, as root."
+    return f"systemd is not running on this host: configure your init system to run {steps.shoald_path()} as root."
 
 
 def _print_line(text: str) -> None:

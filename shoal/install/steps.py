@@ -37,7 +37,9 @@ def plan_install() -> Iterator[SetupStep]:
     if missing := requirements.missing_requirements():
         if not (command := requirements.install_command(missing)):
             names = ", ".join(item.name for item in missing)
-            raise ShoalError(f"this machine lacks {names}, and has neither apt-get nor dnf: install them first")
+            raise ShoalError(
+                f"missing dependencies {names}, and neither apt-get nor dnf is available: install them manually"
+            )
         if command[0] == "apt-get":
             yield _package_manager_step("apt-get", "update")
         yield _package_manager_step(*command)
@@ -88,7 +90,7 @@ def _set_sysctl(limit: kernel_limits.KernelLimit) -> None:
     try:
         limit.path.write_text(str(limit.least))
     except OSError as error:  # a container that runs systemd
-        sys.stdout.write(f"  not possible here: {error.strerror}\n")
+        sys.stdout.write(f"  skipped: {error.strerror}\n")
 
 
 def shoald_path() -> Path:
@@ -143,7 +145,7 @@ def _spawn(command: Sequence[str], *, shown: bool = True) -> subprocess.Popen[st
             command, stdin=subprocess.DEVNULL, stdout=out, stderr=err, text=True, errors="replace", env=env
         )
     except OSError as error:
-        raise ShoalError(f"{command[0]} cannot be run: {error.strerror}") from None
+        raise ShoalError(f"failed to run {command[0]}: {error.strerror}") from None
 
 
 def _check_exit_code(command: Sequence[str], code: int) -> None:

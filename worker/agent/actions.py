@@ -27,7 +27,7 @@ class TaskAction(msgspec.Struct, frozen=True):
 
 
 class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
-    """Holds an action's outcome: the container's observed state (`seen`), or the error to show in the task's status."""
+    """Holds an action's outcome: the container's observed state, or the error to show in the task's status."""
 
     action: TaskAction
     seen: ObservedContainer | None = None

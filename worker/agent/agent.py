@@ -21,7 +21,7 @@ from worker.agent.reconciler import Reconciler
 
 class Agent:
     """Runs this node's tasks.
-    `outbox` receives every status change, and `on_removed` is called after each stop or removal. See Executor for `drained`.
+    `outbox` receives every status change, and `on_removed` is called after each stop or removal. See Executor for `wait_drained`.
     """
 
     def __init__(
@@ -58,7 +58,6 @@ class Agent:
         self._outbox.put(self._reconciler.unreported_statuses())
 
     async def watch(self) -> None:
-        """Feed container changes to the reconciler until canceled."""
         async for task_id, observed in self._host.watch():
             self._dispatch(self._reconciler.observe(task_id, observed, datetime.now(UTC)))
 

@@ -78,10 +78,7 @@ class SlotVolumes:
         return sorted((c for c in matches if c.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=_last_run_key)
 
     async def remove_container(self, container: Container) -> None:
-        """Remove the container, and those of its volumes that a later task has replaced.
-
-        The latest ones stay, as with `docker compose`.
-        """
+        """Remove the container, and those of its volumes that a later task has replaced. The latest stay, as in `docker compose`."""
         slot_mounts = [point for point in container.record.mounts if SLOT_LABEL in point.labels]
         slot = self._slot_containers(slot_mounts[0].labels[SLOT_LABEL]) if slot_mounts else [container]
         later = {(p.destination, p.name) for other in slot[slot.index(container) + 1 :] for p in other.record.mounts}
@@ -105,7 +102,6 @@ def _last_run_key(container: Container) -> tuple[bool, float]:
 
 
 def _keeps_running(container: Container, assignments: Assignments) -> bool:
-    """Return whether the container's task is meant to keep running."""
     task = assignments.tasks.get(container.labels[TASK_LABEL])
     should_run = task is not None and task.desired_state.order <= TaskState.COMPLETE.order
     return should_run and (container.state.status == "created" or container.is_alive)

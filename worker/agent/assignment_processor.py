@@ -27,9 +27,7 @@ BackupPlansCallback = Callable[[Mapping[str, VolumeHome], Mapping[str, Target]],
 
 
 class AssignmentProcessor:
-    """Distributes assignments to the node's components.
-    Its three callbacks receive the registry content to keep, the volumes to remove, and the placements and targets for backups.
-    """
+    """Distributes assignments to the node's components."""
 
     def __init__(
         self,
@@ -142,4 +140,4 @@ class AssignmentProcessor:
         try:
             await asyncio.to_thread(self._assignment_set.prepare_save())
         except OSError as error:
-            log.error("assignments could not be written to disk", error=str(error))
+            log.error("failed to persist assignments", error=str(error))

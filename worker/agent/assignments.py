@@ -82,7 +82,9 @@ class AssignmentSet:
         if isinstance(message, Complete):
             self.current, self._unsaved_updates = message.assignments, None
         elif not first and message.sequence != self.sequence + 1:
-            raise SequenceGap(f"assignments jumped from message {self.sequence} to {message.sequence}")
+            raise SequenceGap(
+                f"gap in the assignment stream: message {self.sequence} was followed by {message.sequence}"
+            )
         else:
             self.current = _merge(self.current, message)
             self._queue_for_journal(message)

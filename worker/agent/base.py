@@ -36,7 +36,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     ports: tuple[PortConfig, ...] = ()  # bound host-mode ports
     web_port: int = 0  # the exposed TCP port, if there is exactly one
     last_words: str = ""  # final output of a failed container
-    ended: str = ""  # why this node stopped it unasked (fencing)
+    ended: str = ""  # set if this node stopped the container to fence it
     failure: str = ""  # fails the task, regardless of phase or exit code
 
 
@@ -64,9 +64,7 @@ class TaskHost(Protocol):
         """Yield (task ID, container state) after each change. The state is None if the container was removed."""
 
     def on_manual_stop(self, callback: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
-        """Register a callback that receives a container's state when a user stops or restarts it, and waits until load balancing
-        reflects it.
-        """
+        """Register a callback for a user's stop or restart of a container. It must wait until load balancing reflects the state."""
 
     def log(self, container_id: str) -> LogReader:
         """Return the container's log. Raises NotFound."""

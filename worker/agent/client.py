@@ -58,7 +58,7 @@ class ManagerSession:
         leaving: VolumeRemover | None = None,
         checkup: Callable[[bool], Awaitable[Sequence[Finding]]] = _no_findings,
         usage: UsageReporter | None = None,
-        plans: BackupPlansCallback = lambda homes, targets: None,
+        plans: BackupPlansCallback = lambda placements, targets: None,
         lease: VolumeLease | None = None,
         volumes: TaskVolumes | None = None,
     ) -> None:
@@ -71,10 +71,10 @@ class ManagerSession:
         self._host = host or ContainerHost(engine, self._lease, volumes)
         self._metrics = measures or SessionMetrics()
         self._sharing = sharing
-        self._set_registry_holds = hold  # receives the registry content to keep
+        self._set_registry_holds = hold
         self._volume_remover = leaving
         self._usage = usage
-        self._set_backup_plans = plans  # receives placements and backup targets
+        self._set_backup_plans = plans
         self._volumes = volumes
         self._checkup = checkup  # runs the node's non-network doctor checks
         self._assignment_set = AssignmentSet(settings.root / "session" / "assignments")
@@ -122,11 +122,11 @@ class ManagerSession:
             group.create_task(self._lease.run(), name="lease")
             group.create_task(agent.watch(), name="watch containers")
             group.create_task(services.run(), name="service networks")
-            group.create_task(processor.run(), name="take assignments up")
+            group.create_task(processor.run(), name="process assignments")
             if self._usage is not None:
-                group.create_task(self._usage.run(), name="count what is used")
+                group.create_task(self._usage.run(), name="sample usage")
             if self._volumes is not None:
-                group.create_task(self._volumes.run(), name="volumes that move")
+                group.create_task(self._volumes.run(), name="volume handovers")
             while True:
                 await self._run_until_reset(agent, processor)
                 if self._removal_requested.is_set():
@@ -136,10 +136,7 @@ class ManagerSession:
                     self._removal_done.set()
 
     async def remove_all_tasks(self) -> None:
-        """Stop and remove all tasks because the node is leaving its cluster.
-
-        Return once their containers and networks are deleted.
-
+        """Stop and remove all tasks and their networks, because the node is leaving its cluster.
         There is no session during the removal. The next one uses the managers that the node has afterward.
         """
         self._removal_done.clear()
@@ -151,7 +148,7 @@ class ManagerSession:
         await _race(
             self._membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, processor)
         )
-        log.info("the node starts again as a new one", node=self._membership.node_id)
+        log.info("membership changed, resetting session", node=self._membership.node_id)
         self._assignment_set.mark_unconfirmed()
         self._outbox.clear()
 
@@ -160,7 +157,7 @@ class ManagerSession:
         while True:
             conn = await dialer.dial()
             try:
-                log.info("session begins", manager=conn.address)
+                log.info("session established", manager=conn.address)
                 self._metrics.sessions += 1
                 self._metrics.connected = True
                 self._connection = conn
@@ -255,23 +252,24 @@ class ManagerSession:
         async with asyncio.TaskGroup() as group:
             logs = LogSender(self._host, agent, group, conn.send)
             group.create_task(
-                conn.send_heartbeats(self._describe_node, self._urgent_fields, self._on_description_sent), name="beat"
+                conn.send_heartbeats(self._describe_node, self._urgent_fields, self._on_description_sent),
+                name="heartbeats",
             )
-            group.create_task(conn.monitor_liveness(lambda: len(self._membership.managers()) > 1), name="listen")
+            group.create_task(conn.monitor_liveness(lambda: len(self._membership.managers()) > 1), name="liveness")
             group.create_task(self._send_statuses(conn), name="send statuses")
             if self._sharing is not None:
                 group.create_task(self._sharing.locator.serve(conn.send), name="shared cache")
             if self._usage is not None:
                 group.create_task(self._usage.serve(conn.send), name="send usage")
             if self._volumes is not None:
-                group.create_task(self._volumes.serve(conn.send), name="send states of volumes")
-            group.create_task(self._ack_endpoints(conn, processor), name="confirm service networks")
+                group.create_task(self._volumes.serve(conn.send), name="send volume states")
+            group.create_task(self._ack_endpoints(conn, processor), name="acknowledge endpoints")
             async for message in conn.messages():
                 self._handle_message(message, processor, logs, dialer)
                 if isinstance(message, wire.NetworkRequest):
                     group.create_task(self._handle_doctor_request(message, conn, processor), name="network doctor")
                 elif isinstance(message, wire.LoadRequest) and self._usage is not None:
-                    group.create_task(self._handle_load_request(message, conn, self._usage), name="tell what tasks use")
+                    group.create_task(self._handle_load_request(message, conn, self._usage), name="report task load")
 
     async def _handle_doctor_request(
         self, request: wire.NetworkRequest, conn: ManagerConnection, processor: AssignmentProcessor
@@ -282,7 +280,7 @@ class ManagerSession:
             await build_doctor_report(self._networks, request, digest, processor.wait_applied, self._checkup)
         )
         if request.digest not in ("", digest):
-            raise SequenceGap("the manager told other assignments than this node holds")
+            raise SequenceGap("this node's assignments differ from the manager's")
 
     async def _handle_load_request(
         self, request: wire.LoadRequest, conn: ManagerConnection, usage: UsageReporter

@@ -74,16 +74,13 @@ class ManagerConnection:
         await self._socket.send_bytes(wire.encode(message))
 
     async def messages(self) -> AsyncIterator[wire.FromManager]:
-        """Yield the manager's messages.
-
-        When the session closes, raise ConnectionResetError, or SessionRefused if the node was rejected.
-        """
+        """Yield the manager's messages. Raises ConnectionResetError on close, or SessionRefused if the node was rejected."""
         while True:
             frame = await self._socket.receive()
             if frame.type is aiohttp.WSMsgType.CLOSE and frame.data == aiohttp.WSCloseCode.POLICY_VIOLATION:
                 raise SessionRefused(f"the manager refused the session: {_close_reason(frame)}")
             if frame.type is not aiohttp.WSMsgType.BINARY:
-                raise ConnectionResetError(f"the manager ended the session: {_close_reason(frame)}")
+                raise ConnectionResetError(f"the manager closed the session: {_close_reason(frame)}")
             self._silent_polls = 0
             message = wire.decode_from_manager(frame.data)
             if isinstance(message, wire.Beat):
@@ -139,15 +136,12 @@ class ManagerConnection:
             _set_tcp_user_timeout(self._socket.get_extra_info("socket"), limited=has_fallback())
             await asyncio.sleep(self._silence_timeout / POLLS_PER_SILENCE_TIMEOUT)
         raise Unavailable(
-            f"nothing was heard of the manager for {self._silent_polls * self._silence_timeout / POLLS_PER_SILENCE_TIMEOUT:.1f} seconds"
+            f"no response from the manager for {self._silent_polls * self._silence_timeout / POLLS_PER_SILENCE_TIMEOUT:.1f} seconds"
         )
 
 
 def _set_tcp_user_timeout(connection: socket.socket | None, *, limited: bool) -> None:
-    """Set TCP_USER_TIMEOUT to detect a dead host, or restore the kernel default.
-
-    A busy manager is unaffected, as its kernel sends the ACKs.
-    """
+    """Set TCP_USER_TIMEOUT to detect a dead host, or restore the default. A busy manager's kernel still sends ACKs."""
     if connection is not None and connection.family != socket.AF_UNIX:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_RTT.size)
         timeout = TCP_ACK_TIMEOUT + 8e-6 * _TCP_INFO_RTT.unpack(info)[0] if limited else 0
@@ -183,17 +177,13 @@ async def _open_websocket(
     except aiohttp.WSServerHandshakeError as error:
         if error.status == 403:
             raise SessionRefused(
-                "this node is not in the cluster any more: it was removed. "
-                'Use "docker swarm leave --force", then "docker swarm join" to join again'
+                'this node was removed from the cluster: run "docker swarm leave --force", then "docker swarm join" to rejoin'
             ) from None
-        raise Unavailable(f"the manager refuses this node (status {error.status})") from None
+        raise Unavailable(f"the manager rejected the connection with status {error.status}") from None
 
 
 def _create_fail_fast_socket(address: tuple[Any, ...]) -> socket.socket:
-    """Create a socket that gives up on an unreachable host after 3 seconds, so that its return is noticed soon.
-
-    A slow host is unaffected.
-    """
+    """Create a socket that gives up on an unreachable (but not a slow) host after 3 seconds, to notice its return soon."""
     sock = socket.socket(*address[:3])
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, 1)
@@ -208,7 +198,7 @@ async def _receive_welcome(socket: aiohttp.ClientWebSocketResponse) -> wire.Welc
         raise kind(f"the manager refused the session: {_close_reason(frame)}")
     message = wire.decode_from_manager(frame.data)
     if not isinstance(message, wire.Welcome):
-        raise Unavailable(f"the manager began the session with {type(message).__name__}, not Welcome")
+        raise Unavailable(f"unexpected first message from the manager: got {type(message).__name__}, expected Welcome")
     return message
 
 

@@ -24,7 +24,7 @@ async def build_doctor_report(
     settled: Callable[[], Awaitable[object]],
     checkup: Callable[[bool], Awaitable[Sequence[Finding]]],
 ) -> NetworkReport:
-    """Build the report once earlier assignments have `settled`. A whole-node check responds even if the network check hangs."""
+    """Build the report once earlier assignments are applied. A whole-node check responds even if the network check hangs."""
     if not request.whole:
         await settled()
         return await build_network_report(networks, request, digest)
@@ -36,7 +36,7 @@ async def build_doctor_report(
             report = await build_network_report(networks, request, digest)
     except TimeoutError:
         report = NetworkReport(
-            id=request.id, error=f"its network could not be examined within {NETWORK_CHECK_TIMEOUT:.0f} seconds"
+            id=request.id, error=f"the network check timed out after {NETWORK_CHECK_TIMEOUT:.0f} seconds"
         )
     return replace(report, findings=[*findings], began=started, ended=time.time())
 
@@ -46,7 +46,7 @@ async def build_network_report(networks: Networks, request: NetworkRequest, dige
     try:
         names, differences = await networks.diagnose(request.networks, repair=request.repair)
     except (ShoalError, OSError) as error:
-        return NetworkReport(id=request.id, error=f"its network cannot be examined: {error}")
+        return NetworkReport(id=request.id, error=f"the network check failed: {error}")
     return NetworkReport(
         id=request.id, networks=[*names], differences=[*_check_assignment_digest(request, digest), *differences]
     )
@@ -55,5 +55,5 @@ async def build_network_report(networks: Networks, request: NetworkRequest, dige
 def _check_assignment_digest(request: NetworkRequest, digest: str) -> list[Difference]:
     if request.digest in ("", digest):
         return []
-    text = "this node's assignments are not those that its manager sent: its next session brings them again"
+    text = "this node's assignments differ from the manager's: they will be resent in the next session"
     return [Difference(thing="assignments", text=text)]

@@ -79,13 +79,10 @@ class ManagerDialer:
             return None
 
     def _log_failure(self, address: str, error: Exception) -> None:
-        """Log each distinct error once as a warning.
-
-        Connection failures are expected: the local manager starts in parallel with the worker.
-        """
+        """Warn once per distinct error. Connection failures are expected: the local manager starts in parallel with the worker."""
         reason = str(error) or type(error).__name__
         emit = log.warning if isinstance(error, ShoalError) and reason != self._logged_error else log.debug
-        emit("no session", manager=address, error=reason)
+        emit("failed to connect to manager", manager=address, error=reason)
         if isinstance(error, ShoalError):
             self._logged_error = reason
 

@@ -29,8 +29,7 @@ log = structlog.get_logger()
 
 class Executor:
     """Runs actions in the caller's TaskGroup and passes each result to `report`.
-
-    `drained` is awaited before a task is stopped. It returns once no new connections are routed to the task.
+    `wait_drained` is awaited before a task is stopped. It returns once no new connections are routed to the task.
     """
 
     def __init__(
@@ -54,7 +53,6 @@ class Executor:
         self._group.create_task(self._run(action), name=f"{action.kind} task {action.task_id}")
 
     async def _run(self, action: TaskAction) -> None:
-        """Execute the action with the task and service IDs bound to all log entries."""
         task = action.task or self._assignments().tasks.get(action.task_id)
         context = {"task": action.task_id, "service": task.service_id} if task else {"task": action.task_id}
         with bound_contextvars(**context):
@@ -79,7 +77,7 @@ class Executor:
             try:
                 return await self._execute_timed(action)
             except (ShoalError, OSError) as error:
-                log.warning("will try again", action=action.kind, error=str(error), seconds=backoff.delay)
+                log.warning("task action failed, retrying", action=action.kind, error=str(error), seconds=backoff.delay)
             await asyncio.sleep(backoff.next_delay())
 
     async def _execute_timed(self, action: TaskAction) -> ObservedContainer | None:

@@ -63,10 +63,7 @@ class TaskFiles:
         return [_create_file(task_dir / str(i), file) for i, file in enumerate(files)]
 
     async def refresh(self, task: Task, assignments: Assignments, node: NodeDescription) -> bool:
-        """Rewrite changed files in place.
-
-        Return whether the task must be signaled, which stays true across restarts until `mark_signaled`.
-        """
+        """Rewrite changed files in place. Return whether the task must be signaled, which persists until `mark_signaled`."""
         task_dir = self._directory / task.id
         for i, file in enumerate(task_files(task, assignments, node)):
             path = task_dir / str(i)
@@ -76,11 +73,9 @@ class TaskFiles:
         return (task_dir / _SIGNAL_PENDING_MARKER).exists()
 
     def mark_signaled(self, task_id: str) -> None:
-        """Record that the task has been signaled about its changed files."""
         (self._directory / task_id / _SIGNAL_PENDING_MARKER).unlink(missing_ok=True)
 
     def remove(self, task_id: str) -> None:
-        """Remove the task's files, if it has any."""
         task_dir = self._directory / task_id
         while os.path.ismount(task_dir):
             unmount(str(task_dir), MNT_DETACH)
@@ -88,7 +83,6 @@ class TaskFiles:
             shutil.rmtree(task_dir)
 
     def task_ids(self) -> list[str]:
-        """Return the IDs of the tasks that have files."""
         return [path.name for path in self._directory.iterdir()] if self._directory.exists() else []
 
 
@@ -126,7 +120,7 @@ async def _acquire_write_lease(file: BinaryIO) -> None:
 
 def _parse_owner_id(text: str) -> int:
     if not text.isdigit():
-        raise InvalidArgument(f"owner {text!r} of a secret or config must be a number")
+        raise InvalidArgument(f"invalid owner {text!r} for a secret or config: must be a numeric ID")
     return int(text)
 
 
@@ -173,7 +167,7 @@ class _Renderer:
         if templating is None or not templating.name:
             return file.spec.data
         if templating.name != "golang":
-            raise InvalidArgument(f"template driver {templating.name!r} is not known: use golang")
+            raise InvalidArgument(f"unsupported template driver {templating.name!r}: use golang")
         return self._context.expand(_decode_text(file)).encode()
 
     @cached_property
@@ -202,4 +196,4 @@ def _decode_text(file: Secret | Config) -> str:
     try:
         return file.spec.data.decode()
     except UnicodeDecodeError:
-        raise InvalidArgument(f"{file.spec.name} is a template, or part of one, but no UTF-8 text") from None
+        raise InvalidArgument(f"{file.spec.name} is used in a template but is not valid UTF-8") from None

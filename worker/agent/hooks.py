@@ -53,7 +53,6 @@ class LifecycleHooks:
         self._stop_deadlines: dict[str, float] = {}  # by container ID: how long hooks may delay the stop
 
     def is_post_start_pending(self, container: Container) -> bool:
-        """Return whether post_start hooks have yet to complete."""
         return container.running and bool(_pending_post_start(container))
 
     def get_failure(self, container: Container) -> str:
@@ -66,7 +65,7 @@ class LifecycleHooks:
     def recover(self, container: Container) -> None:
         """Fail the task if a daemon restart interrupted its post_start hooks, because their effect is unknown."""
         if self.is_post_start_pending(container):
-            self._failures[container.id] = "the daemon ended before the post_start commands were through"
+            self._failures[container.id] = "the post_start hooks were interrupted by a daemon restart"
 
     def launch_post_start(self, container: Container) -> None:
         """Start the post_start hooks in the background, so that they do not block a stop."""
@@ -93,13 +92,13 @@ class LifecycleHooks:
         deadline = self._stop_deadlines.setdefault(container.id, _pre_stop_deadline(container))
         if error := await self._run_pre_stop_until(container, deadline):
             if asyncio.get_running_loop().time() < deadline:
-                raise Conflict(f"not stopped yet: {error}", ("container", container.id))
-            log.warning("stopped in spite of its pre_stop commands", container=container.name, reason=error)
+                raise Conflict(f"container stop postponed: {error}", ("container", container.id))
+            log.warning("pre_stop hook failed, stopping container anyway", container=container.name, reason=error)
 
     async def run_manual_pre_stop(self, container: Container) -> None:
         """Run the pre_stop hooks for a user's stop. Raises Conflict if one fails."""
         if error := await self._run_pre_stop_until(container, _pre_stop_deadline(container)):
-            raise Conflict(f"not stopped: {error}", ("container", container.id))
+            raise Conflict(f"cannot stop container: {error}", ("container", container.id))
 
     async def _run_pre_stop_until(self, container: Container, deadline: float) -> str:
         """Run the pre_stop hooks until `deadline`. Return the error that prevents the stop, or ""."""
@@ -110,7 +109,7 @@ class LifecycleHooks:
             async with asyncio.timeout_at(deadline):
                 error = await self._run_all(container, PRE_STOP_ANNOTATION, commands)
         except TimeoutError:
-            error = "the pre_stop commands took too long"
+            error = "the pre_stop hooks timed out"
         return error if container.running else ""
 
     async def _run_all(self, container: Container, name: str, commands: str) -> str:
@@ -118,7 +117,7 @@ class LifecycleHooks:
         try:
             hooks = msgspec.json.decode(commands, type=list[Hook])
         except msgspec.DecodeError as error:
-            return f"annotation {name} cannot be read: {error}"
+            return f"invalid annotation {name}: {error}"
         for hook in hooks:
             if failure := await self._run_hook(container, hook):
                 command = " ".join(hook.command)

@@ -182,7 +182,6 @@ class ContainerHost:
             return None
 
     async def _with_exit_message(self, observed: ObservedContainer) -> ObservedContainer:
-        """Add the exit message to the state of a container that has failed or is unhealthy."""
         if observed.phase is not ContainerPhase.EXITED and observed.health != "unhealthy":
             return observed
         try:
@@ -217,7 +216,6 @@ class ContainerHost:
         )
 
     def _host_ports(self, id: str) -> tuple[PortConfig, ...]:
-        """Return the bound host-mode ports, or none if the container has no sandbox."""
         sandbox = self._engine.networks.sandbox(id)
         if sandbox is None:
             return ()

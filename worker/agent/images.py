@@ -32,20 +32,19 @@ async def ensure_task_images(engine: Engine, task: Task, assignments: Assignment
 async def _ensure_image(
     engine: Engine, image: str, reference: Reference, policy: str, accounts: list[Credentials]
 ) -> None:
-    """Pull the image if the policy requires it. By default, it is pulled only if it is missing."""
     try:
         engine.images.find(image)
         if policy != "always" or reference.digest:
             return
-        missing = f"image {image} is here, but its pull policy is always"
+        missing = f"failed to pull image {image} (pull policy is always)"
     except NotFound as error:
         missing = error.message
         if policy == "never":
             raise NotFound(f"{missing}, and its pull policy is never", ("image", image)) from None
     try:
-        await try_credentials(accounts, lambda account: engine.distribution.pull_quietly(reference, account))
+        await try_credentials(accounts, lambda auth: engine.distribution.pull_quietly(reference, auth))
     except ShoalError as error:
-        login_hint = f"; `shoal registry login {reference.domain}` gives all nodes another account"
+        login_hint = f"; run `shoal registry login {reference.domain}` to update the credentials for all nodes"
         hint = login_hint if accounts and isinstance(error, PullDenied) else ""
         raise NotFound(f"{missing}: {error.message}{hint}", ("image", image)) from None
 
@@ -56,4 +55,4 @@ def select_credentials(task: Task, assignments: Assignments, reference: Referenc
     headers = (stored.header, stored.registries.get(reference.domain, "")) if stored else ()
     candidates = (credentials_from_headers({AUTH_HEADER: header}, reference.domain) for header in headers if header)
     host = registry_host(reference.domain)
-    return [account for account in candidates if registry_host(account.server_address or reference.domain) == host]
+    return [auth for auth in candidates if registry_host(auth.server_address or reference.domain) == host]

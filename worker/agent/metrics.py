@@ -12,7 +12,7 @@ DURATION_BUCKETS = (*LATENCY_BUCKETS[6:], 30.0, 60.0, 300.0)
 
 @dataclass
 class SessionMetrics:
-    """Holds the metrics. `actions` counts by kind and outcome (done or failed), and `spent` has duration histograms by kind."""
+    """Holds the metrics. `actions` counts by kind and outcome (done or failed), and `durations` is keyed by kind."""
 
     connected: bool = False
     sessions: int = 0

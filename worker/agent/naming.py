@@ -32,4 +32,4 @@ def claim_container_name(containers: Containers, container: Container) -> None:
     try:
         containers.rename(container.id, name)
     except Conflict as error:
-        log.warning("a container keeps the name of its task", container=container.name, reason=error.message)
+        log.warning("container name is in use, keeping the task name", container=container.name, reason=error.message)

@@ -50,7 +50,6 @@ class StatusOutbox:
         await self._progress.wait_until(lambda: queued.isdisjoint(self._pending))
 
     async def take_batch(self) -> StatusBatch:
-        """Wait for statuses and return the next batch."""
         await self._not_empty.wait()
         await wait_event(TRANSIENT_STATE_DELAY, self._urgent)
         await asyncio.sleep(BATCH_DELAY)

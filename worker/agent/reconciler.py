@@ -118,7 +118,7 @@ class Reconciler:
             return
         prepare = result.action.kind is ActionKind.PREPARE
         state = TaskState.REJECTED if prepare else TaskState.FAILED
-        activity = "renewing secrets and configs" if result.action.kind is ActionKind.RENEW else "starting container"
+        activity = "updating secrets and configs" if result.action.kind is ActionKind.RENEW else "starting container"
         text = (
             result.error if prepare else f"{activity} failed: {result.error.removeprefix(f'{CREATE_ERROR_PREFIX}: ')}"
         )
@@ -174,7 +174,6 @@ class Reconciler:
         self._status_changes[task_id] = status
 
     def validate(self) -> None:
-        """Assert the invariants. Tests call this."""
         for task_id, tracked in self._tasks.items():
             assert tracked.busy is None or tracked.busy.task_id == task_id
             assert tracked.task is None or tracked.task.id == task_id

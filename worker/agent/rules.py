@@ -19,10 +19,7 @@ from worker.agent.base import ContainerPhase, ObservedContainer
 
 @dataclass
 class TrackedTask:
-    """Holds the worker's state for one task.
-
-    `task` is None once it is unassigned and must be removed. `seen` is the observed container, and `busy` the action in progress.
-    """
+    """Holds the worker's state for one task. `task` is None once it is unassigned and must be removed."""
 
     task: Task | None
     status: TaskStatus
@@ -35,7 +32,6 @@ class TrackedTask:
 
     @property
     def should_stop(self) -> bool:
-        """Return whether the container must not run."""
         return self.task is None or self.task.desired_state.order >= TaskState.SHUTDOWN.order
 
     @property
@@ -104,7 +100,7 @@ def _advance_without_container(tracked: TrackedTask, now: datetime) -> TaskStatu
     if tracked.should_stop:
         return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if state.order >= TaskState.READY.order:
-        return build_status(tracked, TaskState.FAILED, "lost", now, "the task's container is gone")
+        return build_status(tracked, TaskState.FAILED, "lost", now, "the task's container no longer exists")
     if state.order < TaskState.ACCEPTED.order:
         return build_status(tracked, TaskState.ACCEPTED, "accepted", now)
     if state is TaskState.ACCEPTED and tracked.complete:
@@ -123,7 +119,7 @@ def _advance_created(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if state is TaskState.READY and not tracked.is_start_deferred:
         return build_status(tracked, TaskState.STARTING, "starting", now)
     if state is TaskState.RUNNING:
-        return build_status(tracked, TaskState.FAILED, "lost", now, "the task's container does not run")
+        return build_status(tracked, TaskState.FAILED, "lost", now, "the task's container is not running")
     return None
 
 

@@ -29,9 +29,9 @@ async def scrape_metric(engine: Engine, request: MetricRequest) -> float | str:
         async with asyncio.timeout(SCRAPE_TIMEOUT):
             return _parse_value(await _fetch(engine, request), request.metric)
     except TimeoutError:
-        return f"no answer within {SCRAPE_TIMEOUT:g} seconds"
+        return f"timed out after {SCRAPE_TIMEOUT:g} seconds"
     except aiohttp.ClientConnectorError as error:
-        return os.strerror(error.os_error.errno) if error.os_error.errno else "no connection"
+        return os.strerror(error.os_error.errno) if error.os_error.errno else "connection failed"
     except ShoalError as error:
         return error.message
     except (aiohttp.ClientError, OSError, ValueError) as error:
@@ -43,10 +43,10 @@ async def _fetch(engine: Engine, request: MetricRequest) -> str:
     host = url.host or ""
     container = next((c for c in engine.containers.list() if c.labels.get(TASK_LABEL) == request.task), None)
     if container is None or not container.running:
-        raise Unavailable("no task runs that could ask")
+        raise Unavailable("no running task to send the request from")
     address = engine.networks.resolve_address(host, request.networks) if request.networks else "127.0.0.1"
     if not address:
-        raise Unavailable(f"{host} is no name of a running task on the service's networks")
+        raise Unavailable(f"{host} does not resolve to a running task on the service's networks")
     with closing(await engine.networks.open_socket(container.id, address)) as socket:
         connector = aiohttp.TCPConnector(socket_factory=lambda _: socket, force_close=True)
         async with (
@@ -54,7 +54,7 @@ async def _fetch(engine: Engine, request: MetricRequest) -> str:
             session.get(url.with_host(address), allow_redirects=False) as response,
         ):
             if response.status != 200:
-                raise Unavailable(f"it answers with status {response.status}")
+                raise Unavailable(f"unexpected HTTP status {response.status}")
             return await _read_body(response.content)
 
 
@@ -63,21 +63,21 @@ async def _read_body(content: aiohttp.StreamReader) -> str:
     async for chunk in content.iter_any():
         body += chunk
         if len(body) > MAX_RESPONSE_SIZE:
-            raise Unavailable(f"its answer has more than {MAX_RESPONSE_SIZE} bytes")
+            raise Unavailable(f"the response exceeds {MAX_RESPONSE_SIZE} bytes")
     return body.decode(errors="replace")
 
 
 def _parse_value(text: str, metric: str) -> float:
-    """Parse a finite, non-negative value from the response. Raises Unavailable or ValueError."""
+    """Raises Unavailable or ValueError."""
     if metric:
         value = sum_samples(text, parse_selector(metric))
         if value is None:
-            raise Unavailable(f"it has no metric {metric}")
+            raise Unavailable(f"metric {metric} not found in the response")
     else:
         try:
             value = float(text)
         except ValueError:
-            raise Unavailable(f"{text[:40].strip()!r} is no number") from None
+            raise Unavailable(f"{text[:40].strip()!r} is not a number") from None
     if not isfinite(value) or value < 0:
-        raise Unavailable(f"{value:g} is no number of anything")
+        raise Unavailable(f"{value:g} is not a finite, non-negative number")
     return value

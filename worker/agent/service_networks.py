@@ -105,6 +105,6 @@ async def _try_step(step: Callable[[], Awaitable[None]]) -> bool:
     try:
         await step()
     except (ShoalError, OSError) as error:
-        log.error("service networks could not be programmed", error=str(error))
+        log.error("failed to program service networks", error=str(error))
         return False
     return True

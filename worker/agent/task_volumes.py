@@ -36,10 +36,7 @@ log = structlog.get_logger()
 
 
 class TaskVolumes:
-    """Gates tasks on their volumes and hands over moving volumes.
-    Call `run` for the worker's lifetime and `serve` for each session. `node_id` returns the current node ID, and `backup_states`
-    returns the backup state of each volume.
-    """
+    """Gates tasks on their volumes and hands over moving volumes. Call `run` once, and `serve` for each session."""
 
     def __init__(
         self, engine: Engine, copies: VolumeReplicator, node_id: Callable[[], str], saved: BackupStateSource = dict
@@ -106,7 +103,7 @@ class TaskVolumes:
                     await self._wake_waiters.next_occurrence()
             finally:
                 exited.cancel()
-            raise Unavailable("it was ended while it waited for the task before it")
+            raise Unavailable("the task was shut down while waiting for its predecessor to exit")
 
     def _is_shutting_down(self, container: Container) -> bool:
         task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
@@ -120,7 +117,10 @@ class TaskVolumes:
             and not self._replicator.states()[placement.spec.name].number
         ):
             name = placement.spec.name
-            raise Unavailable(f"volume {name} is not here any more: a copy takes its place soon", ("volume", name))
+            raise Unavailable(
+                f"the data of volume {name} no longer exists on this node: waiting for failover to a replica",
+                ("volume", name),
+            )
 
     def request_report(self) -> None:
         """Trigger a state report, because a task may have created a volume."""
@@ -173,7 +173,7 @@ class TaskVolumes:
                 for key in handovers.keys() - closed.keys():
                     handovers.pop(key).cancel()
                 for key in closed.keys() - handovers.keys():
-                    handovers[key] = group.create_task(self._hand_over(closed[key]), name=f"last copy of {key[0]}")
+                    handovers[key] = group.create_task(self._hand_over(closed[key]), name=f"hand over volume {key[0]}")
                 await self._placements_changed.wait()
 
     def _needs_handover(self, placement: VolumeHome) -> bool:
@@ -187,7 +187,7 @@ class TaskVolumes:
                     break
                 await asyncio.sleep(HANDOVER_RETRY_DELAY if self._handover_errors.get(name) else HANDOVER_POLL_INTERVAL)
             self._completed_handovers[name] = placement.closing
-            log.info("a volume was handed over", volume=name, node=placement.moving)
+            log.info("volume handover completed", volume=name, node=placement.moving)
         finally:
             self._handover_errors.pop(name, None)
             self._replicator.changed.set()
@@ -200,7 +200,7 @@ class TaskVolumes:
         if writers := [container for container in find_writers(self._engine, name) if container.is_alive]:
             others = sorted(container.name for container in writers if TASK_LABEL not in container.labels)
             self._record_handover_error(
-                name, f"container {', '.join(others)} uses the volume: stop it first" if others else ""
+                name, f"the volume is in use by container {', '.join(others)}: stop it first" if others else ""
             )
             return False
         try:
@@ -212,7 +212,7 @@ class TaskVolumes:
 
     def _record_handover_error(self, name: str, error: str) -> None:
         if error and self._handover_errors.get(name) != error:
-            log.warning("a volume cannot move yet", volume=name, reason=error)
+            log.warning("volume handover failed, retrying", volume=name, reason=error)
             self._replicator.changed.set()
         self._handover_errors[name] = error
 

@@ -48,7 +48,6 @@ class TemplateContext:
 def build_template_context(
     task: Task, node: NodeDescription, functions: Mapping[str, Callable[[str], str]] | None = None
 ) -> TemplateContext:
-    """Return the template context of a task on its node. `functions` are added to the standard ones."""
     platform = {"Architecture": node.platform.architecture, "OS": node.platform.os}
     fields = {
         "Service": {"ID": task.service_id, "Name": service_name(task), "Labels": task.service_annotations or {}},

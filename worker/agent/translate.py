@@ -76,7 +76,7 @@ def _port_name(port: PortConfig) -> str:
 def container_spec(task: Task) -> ContainerSpec:
     spec = task.spec.container_spec if task.spec else None
     if spec is None:
-        raise Unsupported(f"task {task.id} has no container: only services of containers are supported")
+        raise Unsupported(f"task {task.id} has no container spec: only container services are supported")
     return spec
 
 
@@ -129,10 +129,7 @@ def host_config(task: Task, context: TemplateContext) -> HostConfig:
 
 
 def expand_mount(mount: Mount, context: TemplateContext) -> Mount:
-    """Expand templates in the source, target, and a volume's labels, subpath and driver options.
-
-    Make an anonymous volume's target absolute.
-    """
+    """Expand the mount's templates, and make an anonymous volume's target absolute."""
     volume = mount.volume_options
     if volume is not None:
         driver = volume.driver_config
@@ -176,7 +173,7 @@ def security_options(privileges: Privileges | None) -> list[str]:
     if privileges is None:
         return []
     if privileges.credential_spec is not None:
-        raise Unsupported("credential specs are for Windows only")
+        raise Unsupported("credential specs are only supported on Windows")
     options = ["no-new-privileges"] if privileges.no_new_privileges else []
     if privileges.selinux_context is not None:
         options += _selinux_options(privileges.selinux_context)

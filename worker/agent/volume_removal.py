@@ -90,7 +90,7 @@ class VolumeRemover:
         except Conflict:
             return False
         except OSError as error:
-            log.warning("a volume cannot be removed yet", volume=name, error=str(error))
+            log.warning("failed to remove volume, retrying", volume=name, error=str(error))
             return False
         return True
 

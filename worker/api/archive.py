@@ -48,8 +48,6 @@ class _RemovePathsRequest(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class _PathEndpoints:
-    """Serves individual paths in a running or stopped container."""
-
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
 
@@ -105,13 +103,11 @@ class _PathEndpoints:
         container = self._engine.containers.get(request.match_info["id"])
         path = request.query.get("path", "")
         if not path or "\0" in path:
-            raise InvalidArgument("the parameter 'path' is needed: a path inside the container")
+            raise InvalidArgument("missing required parameter 'path'")
         return container, path
 
 
 class _RootfsEndpoints:
-    """Serves operations on a container's whole root file system."""
-
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
 
@@ -145,7 +141,6 @@ class _RootfsEndpoints:
 
 
 async def _optional_config(request: web.Request) -> ContainerConfig | None:
-    """Return the config override, or None if the body is empty or null."""
     return None if (await request.read()).strip() in (b"", b"null") else await http.read_json(request, ContainerConfig)
 
 

@@ -59,11 +59,11 @@ class AttachOptions:
     stdin: bool = False
     outputs: Collection[int] = (1, 2)
     half_close: bool = False
-    keys: bytes = b""  # detach keys; empty disables detaching
+    keys: bytes = b""  # empty disables detaching
 
 
 class Attachment:
-    """Runs one attachment. Call `run()` once; it closes the streams. `spool` is the directory for a slow client's backlog."""
+    """Runs one attachment. Call `run()` once; it closes the streams. `spool_dir` holds a slow client's backlog."""
 
     def __init__(self, client: AttachClient, streams: StdioStreams, wishes: AttachOptions, spool: Path) -> None:
         self._client = client

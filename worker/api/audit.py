@@ -54,7 +54,7 @@ def create_audit_queue(setting: str) -> LogQueue | None:
     path = Path(setting)
     if not path.is_absolute() or (path.exists() and not path.is_file()):
         raise InvalidArgument(
-            f"invalid audit-log {setting!r}: it is the full path of a file, syslog, or syslog:udp://host:514"
+            f"invalid audit-log {setting!r}: must be an absolute file path, syslog, or an address such as syslog:udp://host:514"
         )
     return LogQueue(setting, FileLogDriver(path))
 

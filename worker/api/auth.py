@@ -60,7 +60,7 @@ class ApiAuthenticator:
             )
             if METRICS_OU in _subject_values(subject, "organizationalUnitName") and not _is_metrics_request(request):
                 raise Forbidden(
-                    f"this client's certificate (OU={METRICS_OU}) is for GET /metrics only: use another one"
+                    f"client certificate with OU={METRICS_OU} only allows GET /metrics: use another certificate"
                 )
             return await handler(request)
         user = credential.user
@@ -82,13 +82,15 @@ class ApiAuthenticator:
             if units.isdisjoint(ROLES_BY_OU) and self._tls.is_signed_by_tls_ca(connection):
                 return None
             raise Unauthorized(
-                "this certificate is of the cluster's authority, but no user's: `shoal user create` makes one"
+                "client certificate was issued by the cluster CA but is not a user certificate: create one with `shoal user create`"
             )
         if token := tickets.bearer_token(request):
             return await self._users.authenticate_token(token)
         if ticket := tickets.request_ticket_key(request):
             return await self._users.redeem_ticket(ticket)
-        raise Unauthorized("a client certificate or a token is needed here: `shoal user create` on a manager makes one")
+        raise Unauthorized(
+            "a client certificate or token is required: create one with `shoal user create` on a manager"
+        )
 
 
 async def _local_caller(request: web.Request) -> Caller:

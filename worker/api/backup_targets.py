@@ -34,10 +34,9 @@ class TargetRequest(EngineSpec, frozen=True, kw_only=True):
     key: str = ""
 
     def to_target(self) -> Target:
-        """Validate the request and convert it to a target. Raises InvalidArgument."""
         pairs = [text.partition("=") for text in self.env]
         if any(not name or not equals for name, equals, _ in pairs):
-            raise InvalidArgument("Env takes NAME=VALUE")
+            raise InvalidArgument("invalid Env entry: expected NAME=VALUE")
         environment = {name: value for name, _, value in pairs}
         target = Target(name=self.name, repository=self.repository, environment=environment, key=self.key)
         validate_target(target)
@@ -104,7 +103,7 @@ class TargetEndpoints:
         requested = (await http.read_json(request, TargetRequest)).to_target()
         targets = self._backups.targets
         if any(other.name == requested.name for other in targets.list()):
-            raise Conflict(f"a target named {requested.name} is there already: remove it first, or choose another name")
+            raise Conflict(f"backup target {requested.name} already exists: remove it first, or choose another name")
         known_key = requested.key or targets.find_key(requested.repository)
         target = replace(requested, key=known_key or generate_repository_key())
         if self._uses_cluster_targets:

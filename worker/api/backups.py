@@ -20,9 +20,9 @@ ProgressMessages = AsyncGenerator[dict[str, Any], None]
 class BackupRequestBase(EngineSpec, frozen=True, kw_only=True, omit_defaults=True):
     """Holds the fields common to all backup requests.
 
-    `target` is a directory, a restic address or a target name; for a backup it may be empty to use the target of the volume's
-    plan. `key` unlocks a repository that this node does not know yet. `on` is the node that does the work. `account` is the full
-    target, with credentials, as passed by another node.
+    `target` is a directory, a restic address or a target name; for a backup it may be empty to use the target of the volume's backup
+    schedule. `key` unlocks a repository that this node does not know yet. `on` is the node that does the work. `full_target` includes
+    the credentials, and is set by a forwarding node.
     """
 
     target: str = ""

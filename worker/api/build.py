@@ -66,7 +66,7 @@ class BuildOutputSpec(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class _LoadResources(NamedTuple):
-    """Holds the resources for loading a build context. `folder` is the build's workspace, and `stack` closes when the build finishes."""
+    """Holds the resources for loading a build context. `stack` closes when the build finishes."""
 
     client: BuildClient
     folder: Path
@@ -127,7 +127,7 @@ class _BuildEndpoints:
 
     async def cancel(self, request: web.Request) -> web.Response:
         if not (id := request.query.get("id")):
-            raise InvalidArgument("the build's id is missing: give it as id=…")
+            raise InvalidArgument("missing required parameter 'id'")
         self._tracker.cancel(id)
         return http.empty_response(200)
 
@@ -186,7 +186,6 @@ class _BuildEndpoints:
         return IntermediateContainers(self._engine.containers, succeeded=succeeded, failed=not force)
 
     async def _load_context(self, request: web.Request, spec: BuildRequest, resources: _LoadResources) -> LoadedBuild:
-        """Load the context from the source that the `remote` parameter selects."""
         if request.query.get("remote") == REMOTE_SESSION:
             return await self._load_from_session(spec, resources)
         if request.query.get("remote") == UPLOAD_REQUEST:
@@ -202,7 +201,7 @@ class _BuildEndpoints:
         from worker.builder.mirrors import update_mirror
 
         if not (name := request.query.get("folder")):
-            raise InvalidArgument("the name of the client's folder is missing: give it as folder=…")
+            raise InvalidArgument("missing required parameter 'folder'")
         text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
         mirror = await resources.stack.enter_async_context(self._engine.builder.persistent_workspace(name))
         return msgspec.structs.replace(spec, dockerfile=text), await update_mirror(
@@ -212,7 +211,6 @@ class _BuildEndpoints:
     async def _load_from_request(
         self, request: web.Request, spec: BuildRequest, resources: _LoadResources
     ) -> LoadedBuild:
-        """Fetch or unpack the context and read its Dockerfile."""
         from worker.builder.contexts import fetch_remote, read_dockerfile, receive_context
         from worker.builder.gitclone import clone_source
 
@@ -246,7 +244,6 @@ class _BuildEndpoints:
         helpers: HelperPool,
         stack: AsyncExitStack,
     ) -> BuildRequest:
-        """Return the request with its additional named contexts."""
         from worker.builder.contexts import resolve_named_contexts
 
         workspace = await stack.enter_async_context(self._engine.builder.workspace())
@@ -255,14 +252,13 @@ class _BuildEndpoints:
         return msgspec.structs.replace(spec, contexts=contexts)
 
     async def _load_from_session(self, spec: BuildRequest, resources: _LoadResources) -> LoadedBuild:
-        """Load the context and Dockerfile from the client's BuildKit session."""
         from worker.builder.buildkit.attributes import FrontendOptions
         from worker.builder.buildkit.session import BuildSession
         from worker.builder.buildkit.sources import SourceFetcher
 
         client, workspace, trace, helpers, stack = resources
         if trace is None or not isinstance(client, BuildSession):
-            raise InvalidArgument(f"remote={REMOTE_SESSION} needs version=2, and session=ID of a session that is open")
+            raise InvalidArgument(f"remote={REMOTE_SESSION} requires version=2 and session=ID of an open session")
 
         async def open_cached_dir(name: str) -> Path:
             return await stack.enter_async_context(self._engine.builder.persistent_workspace(name))
@@ -285,17 +281,14 @@ class _BuildEndpoints:
 
 
 def _wants_buildkit_trace(request: web.Request) -> bool:
-    """Return whether the client requested BuildKit's messages."""
     return request.query.get("version") == "2"
 
 
 def _is_classic(request: web.Request) -> bool:
-    """Return whether the client expects the output of Docker's classic builder."""
     return not (_wants_buildkit_trace(request) or EVENTS_HEADER in request.headers)
 
 
 def _parse_exports(request: web.Request) -> Sequence[Export]:
-    """Parse the `outputs` parameter. Raises InvalidArgument and Unsupported."""
     if not (outputs := _parse_optional_json(request.query.get("outputs"), list[BuildOutputSpec], [])):
         return ()
     from worker.builder.buildkit.exports import parse_exporters
@@ -320,7 +313,6 @@ def _create_formatter(
     *,
     quiet: bool,
 ) -> ClassicFormatter | RawEventFormatter | TraceFormatter:
-    """Return the formatter for the progress output that the client requested."""
     from worker.api.buildstream import ClassicFormatter, RawEventFormatter, TraceFormatter
 
     if trace is not None:
@@ -346,13 +338,11 @@ def _parse_build_request(request: web.Request) -> BuildRequest:
     if unknown := sorted(set(query) - _KNOWN_PARAMETERS):
         http.record_unknown_fields(request, unknown)
     if query.get("outputs") and not _wants_buildkit_trace(request):
-        raise Unsupported("outputs are not supported here: a build makes an image; use docker save or docker cp")
+        raise Unsupported("outputs require BuildKit: use docker save or docker cp to get files from the built image")
     if query.get("securityopt") not in (None, "", "null", "[]"):
-        raise Unsupported("security options are not supported for builds: commands run with the default ones")
+        raise Unsupported("security options are not supported for builds")
     if query.get("version", "1") not in ("1", "2", ""):
-        raise Unsupported(
-            f"the builder version {query['version']!r} is not supported: 1 is the classic one, 2 BuildKit"
-        )
+        raise Unsupported(f"unsupported builder version {query['version']!r}: use 1 (classic) or 2 (BuildKit)")
     cache_from = tuple(_parse_optional_json(query.get("cachefrom"), list[str], []))
     classic = _is_classic(request)
     return BuildRequest(
@@ -397,7 +387,6 @@ def _parse_optional_json(text: str | None, kind: type[T], default: T) -> T:
 
 
 def _parse_secrets(request: web.Request) -> dict[str, bytes]:
-    """Decode the build secrets from the request header. Raises InvalidArgument."""
     try:
         text = request.headers.get(SECRETS_HEADER, "")
         encoded = msgspec.json.decode(
@@ -406,7 +395,7 @@ def _parse_secrets(request: web.Request) -> dict[str, bytes]:
         return {id: base64.b64decode(value, validate=True) for id, value in encoded.items()}
     except (binascii.Error, ValueError):
         raise InvalidArgument(
-            f"the header {SECRETS_HEADER} is no base64 of JSON: an id and base64 for each secret"
+            f"invalid {SECRETS_HEADER} header: expected a base64-encoded JSON object that maps secret IDs to base64 values"
         ) from None
 
 

@@ -36,13 +36,12 @@ class BuildTracker:
         except TimeoutError:
             if not timeout.expired():
                 raise
-            raise Unavailable("the build was cancelled") from None
+            raise Unavailable("build canceled") from None
         finally:
             if self._running.get(id) is timeout:
                 del self._running[id]
 
     def cancel(self, id: str) -> None:
-        """Cancel a build if it is still running."""
         if timeout := self._running.get(id):
             timeout.reschedule(asyncio.get_running_loop().time())
 
@@ -51,7 +50,7 @@ class BuildTracker:
         upload = _ContextUpload(request)
         with self._uploads.offer(id, upload):
             if not await wait_event(OFFER_TIMEOUT, upload.claimed):
-                raise NotFound(f"no build {id!r} asked for this context")
+                raise NotFound(f"timed out waiting for build {id!r} to request the uploaded context")
         await upload.consumed.wait()
 
     @asynccontextmanager
@@ -60,7 +59,7 @@ class BuildTracker:
         try:
             upload = await self._uploads.get(id)
         except TimeoutError:
-            raise NotFound(f"the context of the build {id!r} did not come") from None
+            raise NotFound(f"timed out waiting for the context of build {id!r}") from None
         upload.claimed.set()
         try:
             yield upload.request

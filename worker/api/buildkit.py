@@ -41,7 +41,7 @@ class BuildKitEndpoints:
         from worker.builder.buildkit.session import BuildSession
 
         if trace is None or not isinstance(client, BuildSession):
-            raise InvalidArgument("an output of files needs session=ID of a session that is open")
+            raise InvalidArgument("exporting files requires session=ID of an open session")
         await send_files(client, trace, self._engine.builder, export, image)
 
     async def control(self, request: web.Request) -> web.StreamResponse:
@@ -57,7 +57,7 @@ class BuildKitEndpoints:
     async def session(self, request: web.Request) -> web.StreamResponse:
         id = request.headers.get(SESSION_HEADER, "")
         if not id:
-            raise InvalidArgument(f"the header {SESSION_HEADER} is missing: it names the session")
+            raise InvalidArgument(f"missing required header {SESSION_HEADER}")
         hijacked = await _upgrade_to_http2(request)
         await self.frontend.serve_session(id, hijacked, request.headers.get(SHARED_KEY_HEADER, ""))
         return hijacked
@@ -69,7 +69,5 @@ async def _upgrade_to_http2(request: web.Request) -> HijackedConnection:
     if upgrade == UPGRADE_PRIOR_KNOWLEDGE:
         return take_over_connection(request)
     if upgrade != "h2c":
-        raise InvalidArgument(
-            "this endpoint speaks HTTP/2 only: ask for it by 'Connection: Upgrade' and 'Upgrade: h2c'"
-        )
+        raise InvalidArgument("this endpoint requires HTTP/2: send 'Connection: Upgrade' and 'Upgrade: h2c'")
     return await hijack(request, _GRPC_CONTENT_TYPE)

@@ -42,7 +42,7 @@ async def _run_checkup(engine: Engine, manager: ManagerApi, checker: NodeChecker
     body = await http.read_json(request, CheckupRequest)
     try:
         if checker.is_refused and manager.has_local_manager:
-            raise Forbidden("its manager is not in the cluster")
+            raise Forbidden("its manager is not a member of the cluster")
         async with asyncio.timeout(CLUSTER_CHECK_TIMEOUT):
             data = await manager.call_any(
                 "POST", CLUSTER_CHECKUP_PATH, body, RequestTimeout(CLUSTER_CHECK_TIMEOUT), wait=False
@@ -53,7 +53,7 @@ async def _run_checkup(engine: Engine, manager: ManagerApi, checker: NodeChecker
             nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(engine, checker, body)]
         findings = [*findings, *result.silent.values()]
     except TimeoutError:
-        timed_out = Unavailable(f"it took longer than {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
+        timed_out = Unavailable(f"timed out after {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
         nodes, findings = (
             [host.hostname()],
             [*await _check_local_node(engine, checker, body), _unchecked_nodes_finding(timed_out)],
@@ -82,14 +82,17 @@ def _unchecked_nodes_finding(error: ShoalError) -> Finding:
     """Explain why the other nodes were not checked. An unreachable manager is an error, because this node then gets no tasks."""
     level = UNKNOWN
     if isinstance(error, NotFound):
-        text, step = "only this node was looked at: its manager runs an older Shoal", "upgrade the managers"
+        text, step = "only this node was checked: its manager runs an older version of Shoal", "upgrade the managers"
     elif isinstance(error, Forbidden):
-        text, step = f"only this node was looked at: {error.message}", "`shoal doctor` on a manager"
+        text, step = f"only this node was checked: {error.message}", "run `shoal doctor` on a manager"
     else:
-        text, step = f"only this node was looked at: no manager answers: {error.message}", "`shoal info`, under Swarm"
+        text, step = (
+            f"only this node was checked: no manager is reachable: {error.message}",
+            "check the Swarm section of `shoal info`",
+        )
         level = ERROR
         if "certificate is not yet valid" in error.message or "certificate has expired" in error.message:
-            step = "`date` on both machines: the clock of one may be wrong"
+            step = "run `date` on both machines: one of the clocks may be wrong"
     return Finding(level=level, topic="managers", text=text, next=step)
 
 

@@ -35,10 +35,7 @@ async def forward_to_manager(
     body: bytes | None = None,
     more: Mapping[str, str] = _NO_HEADERS,
 ) -> web.StreamResponse:
-    """Forward a request to the manager and stream the response, optionally replacing the `body` and adding `more` headers.
-
-    Raises Unavailable, including on a node that has no manager.
-    """
+    """Forward a request to the manager and stream the response. Raises Unavailable, also on a node that has no manager."""
     manager.require_local_manager()
     return await manager.retry_while_starting(
         lambda: _forward_once(manager, request, path, body, more),

@@ -43,7 +43,7 @@ class _RejectionProtocol(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.WriteTransport)
-        text = f"{self._limit} connections are open, and that is the limit: close some, or raise it by --limits connections=NUMBER"
+        text = f"too many open connections (limit {self._limit}): close some, or raise the limit with --limits connections=NUMBER"
         body = msgspec.json.encode({"message": text})
         head = f"HTTP/1.1 {OVERLOADED_STATUS} Service Unavailable\r\nContent-Type: application/json\r\nConnection: close\r\n"
         transport.write(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)

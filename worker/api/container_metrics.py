@@ -26,14 +26,14 @@ async def collect_container_metrics(engine: Engine) -> MetricsPage:
             await _add_container_usage(engine, container, totals)
             await asyncio.sleep(0)  # yield to the loop: there may be thousands
     page = MetricsPage("shoal_container_")
-    page.series("memory_bytes", "Memory that the container uses, caches included", LABELS, totals["memory"])
+    page.series("memory_bytes", "Memory used by the container in bytes, including caches", LABELS, totals["memory"])
     for name, help in {
-        "cpu_seconds": "Processor time of the container",
-        "receive_bytes": "What came to the container over its networks",
-        "transmit_bytes": "What the container sent over them",
-        "read_bytes": "What the container read from disks",
-        "write_bytes": "What the container wrote to disks",
-        "restarts": "Restarts by the container's own restart policy",
+        "cpu_seconds": "CPU time consumed by the container in seconds",
+        "receive_bytes": "Network bytes received by the container",
+        "transmit_bytes": "Network bytes transmitted by the container",
+        "read_bytes": "Bytes read from disk by the container",
+        "write_bytes": "Bytes written to disk by the container",
+        "restarts": "Restarts triggered by the container's restart policy",
     }.items():
         page.counters(name, help, LABELS, totals[name].items())
     return page

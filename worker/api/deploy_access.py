@@ -42,7 +42,7 @@ class DeployAccessControl:
         if has_route_flag(name, LISTS):
             return await self._filter_list_response(await handler(request))
         if name == _EXEC_ROUTE and (await read_json(request, ExecRequest)).privileged:
-            raise Forbidden(f"a privileged exec is not for the role {DEPLOY}: leave --privileged out")
+            raise Forbidden(f"role {DEPLOY} is not allowed to run a privileged exec: omit --privileged")
         if "/containers/{id}" in name or "/exec/{id}" in name:
             await self._check_container(name, request.match_info["id"])
         return await handler(request)
@@ -72,7 +72,6 @@ class DeployAccessControl:
 
 
 async def visible_service_ids(query_manager: ManagerQuery) -> set[str]:
-    """Return the ids of the services that the caller is allowed to see."""
     return {service["ID"] for service in await query_manager("/services", [])}
 
 
@@ -80,7 +79,7 @@ def check_container_entry(name: str, location: ContainerLocation) -> None:
     """Raise Forbidden if the route enters a container that has privileges the caller's own containers could not have."""
     if has_route_flag(name, ENTERS) and location.closed:
         raise Forbidden(
-            f"{location.task_name} {location.closed}, so only an admin may enter it",
+            f"{location.task_name} {location.closed}, so access to it requires the admin role",
             ("container", location.container_id),
         )
 

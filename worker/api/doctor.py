@@ -38,11 +38,11 @@ async def _diagnose_cluster(engine: Engine, manager: ManagerApi, request: web.Re
 
 async def _diagnose_local_node(engine: Engine, request: DiagnosisRequest, error: ShoalError) -> Diagnosis:
     """Diagnose only this node, for when no manager responds or it is not allowed to repair the others."""
-    reason = error.message if isinstance(error, Forbidden) else f"no manager answers: {error.message}"
+    reason = error.message if isinstance(error, Forbidden) else f"no manager is reachable: {error.message}"
     names, differences = await engine.networks.diagnose(request.networks, repair=request.repair)
     if request.networks and not names:
         raise NotFound(
-            f"network {request.networks[0]} is not known on this node, and the others were not asked: {reason}"
+            f"network {request.networks[0]} not found on this node, and other nodes were not checked: {reason}"
         )
     hostname = host.hostname()
     return Diagnosis(

@@ -68,7 +68,6 @@ class EventEndpoints:
 
 
 def _content_type(request: web.Request) -> str:
-    """Return the JSON stream format from the Accept header, defaulting to application/json."""
     accepted = [part.partition(";")[0].strip().lower() for part in request.headers.get("Accept", "").split(",")]
     return next((kind for kind in accepted if kind in (*_JSON_LINES_TYPES, _JSON_SEQ_TYPE)), "application/json")
 

@@ -26,8 +26,6 @@ from worker.host.node import Engine
 
 
 class _ExecStartRequest(EngineSpec, frozen=True, kw_only=True):
-    """Represents the body of POST /exec/{id}/start."""
-
     detach: bool = False
     tty: bool = False
     console_size: list[int] | None = None
@@ -117,7 +115,6 @@ class _ExecEndpoints:
         return json_response(instance.inspect())
 
     def _check_container(self, instance: ExecInstance) -> None:
-        """Raise NotFound if the exec's container has been removed."""
         try:
             self.engine.containers.get(instance.container.id)
         except NotFound:

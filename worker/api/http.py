@@ -129,7 +129,7 @@ def take_over_connection(request: web.Request) -> HijackedConnection:
     """Take over the connection without sending a response. Read the request body first. Raises ConnectionResetError."""
     protocol, transport = request.protocol, request.transport
     if transport is None:
-        raise ConnectionResetError("the client is gone")
+        raise ConnectionResetError("client disconnected")
     assert isinstance(transport, asyncio.Transport)
     # Bytes received after the request, which aiohttp has no public API for. worker/api/protocol_sniffer.py also puts data here.
     buffered = protocol._message_tail
@@ -158,16 +158,14 @@ def _upgrade_response(request: web.Request, content_type: str) -> bytes:
 
 
 def _allow_tls_half_close(transport: asyncio.Transport) -> None:
-    """Keep a TLS connection open after the client's EOF, which clients without input send immediately. asyncio does this only
-    without TLS.
-    """
+    """Keep a TLS connection open after the client's EOF, which clients without input send immediately. asyncio would close it."""
     tls = getattr(transport, "_ssl_protocol", None)
     if tls is None:
         return
     shut_down = tls._start_shutdown
 
     def shut_down_if_closed() -> None:
-        if transport._closed:  # type: ignore[attr-defined]  # by us: not by the client's end of input
+        if transport._closed:  # type: ignore[attr-defined]  # closed locally, not by the client's EOF
             shut_down()
 
     tls._start_shutdown = shut_down_if_closed
@@ -183,7 +181,7 @@ async def _send_eof(writer: asyncio.StreamWriter) -> None:
         return
     writer.transport.set_write_buffer_limits(high=1)  # with 0, an empty buffer would count as full
     await writer.drain()
-    while tls._incoming.pending and not writer.is_closing():  # noqa: ASYNC110 - OpenSSL would take input for an attack: others read it
+    while tls._incoming.pending and not writer.is_closing():  # noqa: ASYNC110 - unwrap() fails on pending input; another task reads it
         await asyncio.sleep(0)
     if not writer.is_closing():
         with contextlib.suppress(ssl.SSLError):  # it tries to read the client's close_notify

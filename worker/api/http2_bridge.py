@@ -38,7 +38,6 @@ class Http2Bridge:
 
 
 async def _relay_request(stream: Http2Stream, transport: _StreamTransport) -> None:
-    """Feed the request to the server as it arrives."""
     chunked = not stream.peer_ended and "content-length" not in stream.headers
     transport.feed(_encode_request_head(stream.headers, in_pieces=chunked))
     with suppress(StreamLost):  # the response side fails too
@@ -109,7 +108,6 @@ class _StreamTransport(asyncio.Transport):
             self._protocol.data_received(data)
 
     async def wait_until_reading(self) -> None:
-        """Wait until the server accepts more input."""
         await self._reading.wait()
 
     async def read_output(self) -> bytes:
@@ -136,7 +134,6 @@ class _StreamTransport(asyncio.Transport):
         return True
 
     def write_eof(self) -> None:
-        """Finish the output. The client's input is still read."""
         self._eof_written = True
         self._output_ready.set()
 

@@ -88,7 +88,7 @@ class _ImageEndpoints:
         stored = self._images.find(request.match_info["name"])
         reference = _parse_new_reference(request.query.get("repo", ""), request.query.get("tag", ""))
         if reference is None:
-            raise InvalidArgument("the parameter 'repo' is needed: the new name of the image")
+            raise InvalidArgument("missing required parameter 'repo'")
         self._images.tag(stored, reference)
         return http.empty_response(201)
 
@@ -124,8 +124,6 @@ class _ImageEndpoints:
 
 
 class _TransferEndpoints:
-    """Serves the endpoints that stream images: load, save and import."""
-
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._images = engine.images
@@ -165,7 +163,7 @@ class _TransferEndpoints:
         if request.query.get("fromImage"):
             return await pull_image(self._engine, request)
         if not source:
-            raise InvalidArgument("one of the parameters 'fromImage' and 'fromSrc' is needed")
+            raise InvalidArgument("missing required parameter: specify 'fromImage' or 'fromSrc'")
         reference = _parse_new_reference(request.query.get("repo", ""), request.query.get("tag", ""))
         body = stream_request_body(request) if source == "-" else _download(source)
         message = request.query.get("message") or f"Imported from {mask_credentials(source)}"
@@ -181,7 +179,7 @@ class _TransferEndpoints:
     async def save_many(self, request: web.Request) -> web.StreamResponse:
         names = [name for text in request.query.getall("names", []) for name in text.split(",") if name]
         if not names:
-            raise InvalidArgument("the parameter 'names' is needed: the images to save")
+            raise InvalidArgument("missing required parameter 'names'")
         return await self._save(request, names)
 
     async def _save(self, request: web.Request, names: Sequence[str]) -> web.StreamResponse:
@@ -232,9 +230,9 @@ async def _download(url: str) -> AsyncIterator[bytes]:
         url = f"http://{url}"
     if not url.startswith(("http://", "https://")):
         raise InvalidArgument(
-            f"cannot import from {url!r}: give an http or https address, or '-' and the archive as the body"
+            f"cannot import from {url!r}: specify an http or https URL, or '-' to send the archive as the request body"
         )
-    async with fetch_url(url, f"fetching {url} failed") as response:
+    async with fetch_url(url, f"failed to fetch {url}") as response:
         async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
             yield chunk
 

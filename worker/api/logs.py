@@ -87,7 +87,7 @@ def _parse_tail(request: web.Request) -> int:
     if text in ("", "all", "-1"):
         return -1
     if not (text.isascii() and text.isdigit()):
-        raise InvalidArgument(f"invalid value {text!r} of parameter 'tail': a number of lines or 'all' is needed")
+        raise InvalidArgument(f"invalid value {text!r} for parameter 'tail': expected a number of lines or 'all'")
     return int(text)
 
 

@@ -43,7 +43,6 @@ class MetricsEndpoint:
         measures: SessionMetrics,
         more: ExtraMetrics = _no_extra_metrics,
     ) -> None:
-        """Initialize the endpoint. `more` returns the metrics of other daemon components."""
         self._engine = engine
         self._manager = manager
         self._membership = membership
@@ -60,14 +59,12 @@ class MetricsEndpoint:
         self._add_engine_metrics(page)
         self._add_certificate_metrics(page)
         refused = [((str(status),), count) for status, count in request.app[ERROR_COUNTS].items()]
-        page.counters(
-            "requests_refused", "API requests that were answered by an error, by HTTP status", ("status",), refused
-        )
+        page.counters("requests_refused", "API requests that returned an error, by HTTP status", ("status",), refused)
         page.add_process_metrics()
         manager_metrics = b""
         if self._membership.runs_manager:
             manager_metrics = await self._fetch_manager_metrics()
-            page.gauge("manager_up", "1 where this node's manager answers", bool(manager_metrics))
+            page.gauge("manager_up", "Whether this node's manager is responding (1) or not (0)", bool(manager_metrics))
         containers, web_page = (
             await container_metrics.collect_container_metrics(self._engine),
             await web_metrics.collect_web_metrics(self._engine),
@@ -84,11 +81,11 @@ class MetricsEndpoint:
 
     def _add_session_metrics(self, page: MetricsPage) -> None:
         metrics = self._session_metrics
-        page.gauge("session_up", "1 while this worker has a session with a manager", metrics.connected)
-        page.counters("sessions", "Sessions that began", (), [((), metrics.sessions)])
+        page.gauge("session_up", "Whether this worker has a session with a manager (1) or not (0)", metrics.connected)
+        page.counters("sessions", "Manager sessions established", (), [((), metrics.sessions)])
         labels = ("kind", "outcome")
-        page.counters("actions", "What was done for tasks", labels, metrics.actions.items())
-        page.histograms("action_seconds", "How long that took", "kind", metrics.spent)
+        page.counters("actions", "Task actions executed, by kind and outcome", labels, metrics.actions.items())
+        page.histograms("action_seconds", "Duration of task actions in seconds", "kind", metrics.spent)
 
     def _add_engine_metrics(self, page: MetricsPage) -> None:
         states = Counter(container.state.status for container in self._engine.containers.list())
@@ -96,20 +93,43 @@ class MetricsEndpoint:
         page.gauge("images", "Images", self._engine.images.count())
         counts = self._engine.networks.doctor
         repairs = [((kind,), count) for kind, count in counts.repairs.items()]
-        page.counters("network_repairs", "Differences of the kernel's network that were put right", ("check",), repairs)
-        page.counters("network_looks", "Looks at the kernel's network", (), [((), counts.comparison_count)])
-        page.gauge("network_differences", "Differences that could not be put right", counts.unrepaired_count)
+        page.counters(
+            "network_repairs",
+            "Differences from the desired kernel network state that were repaired",
+            ("check",),
+            repairs,
+        )
+        page.counters("network_looks", "Checks of the kernel network state", (), [((), counts.comparison_count)])
+        page.gauge(
+            "network_differences",
+            "Differences from the desired kernel network state that could not be repaired",
+            counts.unrepaired_count,
+        )
         disk = os.statvfs(self._engine.settings.root)
-        page.gauge("disk_bytes", "Size of the disk that holds the root folder", disk.f_blocks * disk.f_frsize)
-        page.gauge("disk_free_bytes", "What is free of it", disk.f_bavail * disk.f_frsize)
+        page.gauge(
+            "disk_bytes",
+            "Size of the file system that holds the root directory, in bytes",
+            disk.f_blocks * disk.f_frsize,
+        )
+        page.gauge(
+            "disk_free_bytes",
+            "Free space on the file system that holds the root directory, in bytes",
+            disk.f_bavail * disk.f_frsize,
+        )
 
     def _add_certificate_metrics(self, page: MetricsPage) -> None:
-        """Add the validity periods of this node's own certificates."""
         certs = collect_node_certificates(self._membership.identity, self._server_certificate)
         starts = {name: cert.not_before for name, cert in certs.items()}
         expiries = {name: cert.not_after for name, cert in certs.items()}
-        page.gauges("certificate_not_before_seconds", "When the certificate begins, Unix time", "certificate", starts)
-        page.gauges("certificate_not_after_seconds", "When the certificate ends, Unix time", "certificate", expiries)
+        page.gauges(
+            "certificate_not_before_seconds",
+            "Start of the certificate's validity period, in Unix time",
+            "certificate",
+            starts,
+        )
+        page.gauges(
+            "certificate_not_after_seconds", "Expiration of the certificate, in Unix time", "certificate", expiries
+        )
 
 
 def routes(

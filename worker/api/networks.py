@@ -102,15 +102,11 @@ def _is_confined() -> bool:
 
 
 def _check_local_network_allowed(name: str) -> None:
-    """Raise Forbidden if the caller is not allowed to create node-local networks."""
     if _is_confined():
-        raise Forbidden(
-            f"network {name} would be this node's own, which is not for the role {DEPLOY}: use the driver overlay"
-        )
+        raise Forbidden(f"role {DEPLOY} is not allowed to create node-local network {name}: use the overlay driver")
 
 
 def _is_used_cluster_network(network: NetworkInspect) -> bool:
-    """Return whether this is a cluster network with containers on this node."""
     return network.scope == "swarm" and bool(network.containers)
 
 
@@ -136,7 +132,6 @@ def _find_local(engine: Engine, reference: str) -> NetworkInspect | None:
 
 
 def _with_containers(engine: Engine, cluster: dict[str, Any]) -> dict[str, Any]:
-    """Add the locally attached containers to a cluster network."""
     local = next((network for network in engine.networks.list() if network.id == cluster["Id"]), None)
     return {**cluster, "Containers": local.containers} if local is not None else cluster
 

@@ -27,7 +27,6 @@ class PublicEndpoints:
     """Serves the unauthenticated endpoints. Its middleware must run before authentication."""
 
     def __init__(self, users: UserAuthenticator, *, page: bool = True) -> None:
-        """Initialize the endpoints. `page` enables the dashboard."""
         self._users = users
         self._handlers = {("GET", SIGN_IN_PATH): self._get_provider, ("POST", SIGN_IN_PATH): self._sign_in}
         self._files: Mapping[str, bytes] = {}
@@ -42,7 +41,7 @@ class PublicEndpoints:
         try:
             self._files = dashboard.load_static_files()
         except Unavailable as error:
-            log.warning("there is no dashboard", reason=error.message)
+            log.warning("dashboard is unavailable", reason=error.message)
 
     @web.middleware
     async def dispatch(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:

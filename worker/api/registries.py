@@ -68,7 +68,7 @@ class _DistributionEndpoints:
 
         term = request.query.get("term", "")
         if not term:
-            raise InvalidArgument("the parameter 'term' is needed: what to search for")
+            raise InvalidArgument("missing required parameter 'term'")
         filters = Filters.parse(request.query.get("filters"), SEARCH_FILTERS)
         credentials = credentials_from_headers(request.headers, term.split("/")[0] if "/" in term else "docker.io")
         limit = http.query_int(request, "limit") or 0

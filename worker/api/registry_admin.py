@@ -23,7 +23,7 @@ class _RegistryAdminEndpoints:
     async def tags(self, request: web.Request) -> web.Response:
         repository = request.query.get("repository", "")
         if not repository:
-            raise InvalidArgument("the parameter 'repository' is needed: whose tags")
+            raise InvalidArgument("missing required parameter 'repository'")
         listing = await self._directory.list_names(registry_api.ListRequest(repository=repository))
         if not listing.known:
             raise _repository_not_found(repository)
@@ -38,12 +38,12 @@ class _RegistryAdminEndpoints:
         """Delete a tag, or a manifest with all its tags."""
         repository, reference = request.query.get("repository", ""), request.query.get("reference", "")
         if not (repository and reference):
-            raise InvalidArgument("the parameters 'repository' and 'reference' are needed: what to remove")
+            raise InvalidArgument("parameters 'repository' and 'reference' are required")
         result = await self._directory.delete(repository, reference)
         if not result.known:
             raise _repository_not_found(repository)
         if not result.done:
-            raise NotFound(f"there is no {reference} in {repository}", ("manifest", reference))
+            raise NotFound(f"manifest {reference} not found in repository {repository}", ("manifest", reference))
         return http.empty_response()
 
     async def collect(self, request: web.Request) -> web.Response:
@@ -57,7 +57,7 @@ class _RegistryAdminEndpoints:
 
 
 def _repository_not_found(repository: str) -> NotFound:
-    return NotFound(f"the cluster's registry has no repository {repository}", ("repository", repository))
+    return NotFound(f"repository {repository} not found in the cluster registry", ("repository", repository))
 
 
 def routes(metadata: RegistryMetadata) -> list[web.RouteDef]:

@@ -32,7 +32,7 @@ class RetryingManagerClient:
         while True:
             try:
                 if not self._membership.managers():  # a clone of another node must not record anything
-                    raise Unavailable(self._membership.error or "no manager is known")
+                    raise Unavailable(self._membership.error or "no known managers")
                 return await self._manager.call_any("POST", path, body, *_REQUEST_TIMEOUTS)
             except Unavailable:
                 if clock() >= deadline:

@@ -41,10 +41,7 @@ def create_api_app(
     audit: AuditLog | None = None,
     page: Middleware | None = None,
 ) -> web.Application:
-    """Build the application, with each route under "/" and "/v{version}".
-
-    `authenticate` is the authentication middleware. `page` runs before it and serves the unauthenticated dashboard endpoints.
-    """
+    """Build the application, with each route under "/" and "/v{version}". `public_endpoints` runs before `authenticate`."""
     app = http.create_application()
     app.middlewares.insert(0, _close_if_unauthorized)
     if page is not None:
@@ -134,7 +131,9 @@ async def _listen_unix(runner: web.AppRunner, path: Path, group: str) -> None:
     """Listen on a UNIX socket. Raises Conflict if another daemon is using it, and OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
     if await asyncio.to_thread(_is_listening, path):
-        raise Conflict(f"another daemon already listens on unix://{path}: stop it or choose another --hosts")
+        raise Conflict(
+            f"another daemon is already listening on unix://{path}: stop it, or choose another socket with --hosts"
+        )
     path.unlink(missing_ok=True)
     await http.listen_unix(runner, path)
     if (gid := group_id(group)) is not None:

@@ -26,7 +26,7 @@ class SshAgentBroker:
         """Accept a single-use agent connection. The client opens the next one when this one is taken."""
         build, id = request.query.get("build", ""), request.query.get("id", "")
         if not build or not id:
-            raise InvalidArgument("name the build by build=… and the agent by id=…")
+            raise InvalidArgument("parameters 'build' and 'id' are required")
         await request.read()
         connection = await hijack(request, RAW_STREAM_TYPE)
         taken: asyncio.Future[_AgentConnection] = asyncio.get_running_loop().create_future()

@@ -101,9 +101,11 @@ def top_routes(engine: Engine) -> list[web.RouteDef]:
         container = engine.containers.get(request.match_info["id"])
         arguments = request.query.get("ps_args") or "-ef"
         if caller.current().role != ADMIN and arguments not in _NON_ADMIN_PS_ARGS:
-            raise Forbidden(f"only admins choose the columns of ps: leave them out, or use {_NON_ADMIN_PS_ARGS[1]}")
+            raise Forbidden(
+                f"only admins are allowed to pass custom ps arguments: omit them, or use {_NON_ADMIN_PS_ARGS[1]}"
+            )
         if len(arguments) > _MAX_PS_ARGS_LENGTH:
-            raise InvalidArgument(f"the arguments for ps are longer than {_MAX_PS_ARGS_LENGTH} characters")
+            raise InvalidArgument(f"ps arguments exceed the limit of {_MAX_PS_ARGS_LENGTH} characters")
         if renamed := _RENAMED_PID.search(arguments):
             raise InvalidArgument(f'specifying "{renamed[1]}={renamed[2]}" is not allowed')
         if not container.running:

@@ -42,14 +42,13 @@ def _parse_dimension(request: web.Request, name: str, label: str) -> int:
     try:
         value = int(text)
     except ValueError:
-        raise InvalidArgument(f'invalid resize {label} "{text}": invalid syntax: a whole number is needed') from None
+        raise InvalidArgument(f'invalid resize {label} "{text}": invalid syntax: must be an integer') from None
     if not 0 <= value < 65536:
-        raise InvalidArgument(f'invalid resize {label} "{text}": value out of range: it goes from 0 to 65535')
+        raise InvalidArgument(f'invalid resize {label} "{text}": value out of range: must be between 0 and 65535')
     return value
 
 
 def socket_fd(request: web.Request) -> int | None:
-    """Return the file descriptor of the request's socket, or None if it is closed."""
     connection = request.transport.get_extra_info("socket") if request.transport else None
     return None if connection is None else int(connection.fileno())
 
@@ -174,7 +173,7 @@ class WebSocketClient:
         while True:
             message = await self.socket.receive()
             if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):
-                raise ConnectionResetError("the web socket was closed")
+                raise ConnectionResetError("WebSocket closed")
             data = message.data.encode() if message.type is WSMsgType.TEXT else message.data
             if data and self._takes_input:
                 return bytes(data)

@@ -23,7 +23,7 @@ _PING_HEADERS = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma
 
 _PENDING_SWARM_INFO = {
     "LocalNodeState": "pending",
-    "Error": "this node's manager is starting: it answers as soon as it is there",
+    "Error": "this node's manager is starting: try again shortly",
 }
 
 

@@ -104,7 +104,7 @@ class ApiTls:
                 "POST", users_api.SERVER_CERTIFICATE_PATH, users_api.ServerCertificateRequest(csr, names)
             )
         except ShoalError as error:
-            log.warning("the API has no certificate of the cluster yet, trying again", reason=error.message)
+            log.warning("failed to obtain API server certificate, retrying", reason=error.message)
             return RETRY_DELAY
         certificate = msgspec.json.decode(response, type=str)
         parsed = Certificate.from_pem(certificate)
@@ -142,7 +142,7 @@ def _read_tls_files(settings: Settings) -> tuple[str, str]:
         load_tls_material(_new_server_context(), server_pem, client_cas)
     except (ssl.SSLError, OSError, ValueError) as error:
         raise InvalidArgument(
-            f"the TLS files {settings.tls_cert}, {settings.tls_key} and {settings.tls_ca} cannot be used ({error}): "
-            "they are PEM files, and the key is the certificate's"
+            f"failed to load TLS files {settings.tls_cert}, {settings.tls_key} and {settings.tls_ca} ({error}): "
+            "they must be PEM files, and the key must match the certificate"
         ) from None
     return server_pem, client_cas

@@ -7,8 +7,8 @@ from aiohttp import web
 from common.api import http
 from common.errors import NotFound, Unsupported
 
-_PLUGINS_MESSAGE = "plugins are not supported: the drivers of volumes, networks and logs are built in"
-_CHECKPOINTS_MESSAGE = "checkpoints of containers are not supported"
+_PLUGINS_MESSAGE = "plugins are not supported: use the built-in volume, network and log drivers"
+_CHECKPOINTS_MESSAGE = "container checkpoints are not supported"
 _UNSUPPORTED_ROUTES = (
     ("GET", "/containers/{id}/checkpoints", _CHECKPOINTS_MESSAGE),
     ("POST", "/containers/{id}/checkpoints", _CHECKPOINTS_MESSAGE),

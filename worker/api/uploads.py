@@ -18,4 +18,4 @@ async def stream_request_body(request: web.Request) -> AsyncIterator[bytes]:
         async for chunk in request.content.iter_chunked(_CHUNK_SIZE):
             yield chunk
     except (ConnectionError, HttpProcessingError) as error:
-        raise InvalidArgument(f"the upload broke off: {error}") from None
+        raise InvalidArgument(f"upload interrupted: {error}") from None

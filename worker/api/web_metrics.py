@@ -15,9 +15,11 @@ async def collect_web_metrics(engine: Engine) -> MetricsPage:
         for number, count in enumerate(stats.counts, start=1)
     }
     page = MetricsPage("shoal_web_")
-    page.counters("answers", "Answers of the service's tasks", ("service", "status"), statuses.items())
+    page.counters(
+        "answers", "HTTP responses from the service's tasks, by status class", ("service", "status"), statuses.items()
+    )
     failed = [((service,), stats.failed) for service, stats in by_service.items()]
-    page.counters("errors", "Connections and answers of the service's tasks that failed", ("service",), failed)
+    page.counters("errors", "Failed connections to and responses from the service's tasks", ("service",), failed)
     means = {service: stats.seconds for service, stats in by_service.items()}
-    page.gauges("answer_seconds", "How long the service's tasks took to answer, of late", "service", means)
+    page.gauges("answer_seconds", "Recent average response time of the service's tasks, in seconds", "service", means)
     return page

@@ -26,7 +26,7 @@ from worker.images.layers import Layer
 async def assemble_image(
     build: Build, result: StageResult, created: datetime, latest: datetime | None = None
 ) -> StoredImage:
-    """Add the image to the store. `created` dates the image and steps without a snapshot; new times are clamped to `latest`."""
+    """Add the image to the store. `created` dates the image and steps without a snapshot; new times are capped at `max_time`."""
 
     def clamp_time(timestamp: datetime) -> datetime:
         return min(timestamp, latest) if latest else timestamp

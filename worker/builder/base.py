@@ -35,13 +35,11 @@ class BuildFailed(ShoalError):
 
 class BuildContext(msgspec.Struct, frozen=True, kw_only=True):
     """A directory that COPY, ADD and `--mount=type=bind` can read. Symbolic links in it cannot escape it.
-
     Its creator owns it and must not change it during a build; get one from `Builder.workspace()`.
-
     * `ignore`: .dockerignore lines to apply here, or None if the client has already applied them.
     * `identity`: equal in two builds only if the files are equal; empty if unknown.
-    * `fill`: must be awaited before reading the directory, which may be empty until then.
-    * `whole`: fetches the full context, if this one has only the paths that the Dockerfile reads (worker/builder/context_paths.py).
+    * `populate`: must be awaited before reading the directory, which may be empty until then.
+    * `fetch_full`: fetches the full context, if this one has only the paths that the Dockerfile reads (see context_paths.py).
     """
 
     folder: Path
@@ -118,7 +116,7 @@ class StaticBuildClient:
         return False
 
     async def forward_ssh_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
-        raise NotImplementedError("who has no agent is not asked for one")
+        raise NotImplementedError("StaticBuildClient has no SSH agent to forward")
 
 
 class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
@@ -137,7 +135,7 @@ class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
     stage: str = ""
     stage_number: int = 0
     stage_total: int = 0
-    runs: bool = False  # whether it runs a container (RUN)
+    runs: bool = False  # true for RUN
     line: int = 0  # 1-based Dockerfile line, or 0 if none
 
 
@@ -243,7 +241,6 @@ class Builder(Protocol):
         leftovers: IntermediateContainers | None = None,
     ) -> str:
         """Build and tag an image and return its id. A canceled build leaves only cache entries behind.
-
-        `helpers` is a pool that the caller already uses. `leftovers` keeps the containers of RUN commands. Raises ShoalError:
+        `helpers` is a pool that the caller already uses. `intermediates` keeps the containers of RUN commands. Raises ShoalError:
         InvalidArgument with the Dockerfile line, NotFound for a base image or file, BuildFailed for a failed command.
         """

@@ -53,7 +53,7 @@ class BaseImages:
                 self._pulled.add((name, platform))
                 image = self._find_local(name, requested)
             if image is None:
-                raise NotFound(f"{name}: there is no image for {platform or 'this machine'}", ("image", name))
+                raise NotFound(f"{name}: no matching image for {platform or 'this machine'}", ("image", name))
             self._layer_pins.add(*image.chains)
             return image
 

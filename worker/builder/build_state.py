@@ -46,7 +46,7 @@ class DigestCache(dict[str, dict[str, Any]]):
 
 @dataclass(frozen=True)
 class BuilderComponents:
-    """Holds the node-wide components that all builds share. `bench` mounts overlays, and `spare` is the warm helper."""
+    """Holds the node-wide components that all builds share."""
 
     settings: Settings
     images: LocalImages
@@ -66,9 +66,8 @@ class BuilderComponents:
 @dataclass(frozen=True)
 class StageResult:
     """The result of a stage. `image` holds its config and the base's history, and `history` the entries that the stage added.
-
-    `args` are the ARGs that derived stages inherit. `identity` identifies the files: the base's chain id or the last snapshot's
-    id. `unchanged` is the base image's id if the stage added nothing.
+    `args` are the ARGs that derived stages inherit. `identity` identifies the files: the base's chain id or the last snapshot's id.
+    `reused_image` is the base image's id if the stage added nothing.
     """
 
     image: ImageConfig
@@ -96,7 +95,7 @@ class Build:
     bases: BaseImages
     hold: PinSet
     leftovers: IntermediateContainers | None = None
-    held: list[str] = field(default_factory=list)  # ids of pinned snapshots
+    held: list[str] = field(default_factory=list)
     stages: dict[int, asyncio.Task[StageResult]] = field(default_factory=dict)
 
     async def wait_for_stage(self, number: int) -> StageResult:

@@ -92,11 +92,9 @@ class LocalBuilder:
         await self._tools.bench.start_up()
 
     async def run(self) -> None:
-        """Run cache maintenance until canceled."""
         await self.cache.run()
 
     async def close(self) -> None:
-        """Cancel running builds and release their resources."""
         for task in self._active_builds:
             if not task.cancelling():
                 task.cancel()

@@ -35,4 +35,4 @@ def parse_source_date_epoch(args: Mapping[str, str | None]) -> datetime | None:
     try:
         return datetime.fromtimestamp(int(text), UTC)
     except (ValueError, OverflowError, OSError):
-        raise InvalidArgument(f"invalid {EPOCH_ARG}: {text!r} is no number of seconds since 1970") from None
+        raise InvalidArgument(f"invalid {EPOCH_ARG} {text!r}: must be a Unix timestamp in seconds") from None

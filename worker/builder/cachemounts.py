@@ -26,10 +26,7 @@ _RECORD_FILE = "cache.json"
 
 
 class CacheMount(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of one cache directory. `name` is the directory name, and `id` comes from the Dockerfile or the client.
-
-    `size` is in bytes, as last measured.
-    """
+    """The record of the cache directory `name`. `id` comes from the Dockerfile or the client, and `size` is in bytes."""
 
     name: str
     id: str

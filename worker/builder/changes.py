@@ -25,12 +25,12 @@ def apply_changes(config: ContainerConfig, changes: Iterable[str]) -> ContainerC
         for line in lines:
             if line.keyword not in _ALLOWED_KEYWORDS:
                 raise InvalidArgument(
-                    f"{line.keyword} is not a valid change command; known are {', '.join(_ALLOWED_KEYWORDS)}"
+                    f"{line.keyword} is not a valid change command: use one of {', '.join(_ALLOWED_KEYWORDS)}"
                 )
             try:
                 state.apply(parse_line(line, directives.escape))
             except InvalidArgument as error:
-                raise InvalidArgument(f"the change {line.text!r}: {error.message}") from None
+                raise InvalidArgument(f"invalid change {line.text!r}: {error.message}") from None
     return state.config
 
 

@@ -49,10 +49,7 @@ OutputCallback = Callable[[int, bytes], None]
 
 
 class RunCommand(msgspec.Struct, frozen=True, kw_only=True):
-    """The process to run. `user` is "name[:group]", and `mounts` are in OCI format.
-
-    `network` is the path of the network namespace to join, or None for the host's.
-    """
+    """`user` is "name[:group]", `mounts` are in OCI format, and `network` is a namespace path, or None for the host network."""
 
     args: list[str]
     env: list[str]
@@ -84,10 +81,7 @@ class CommandRunner:
             await remove_tree(*leftovers)
 
     async def run(self, command: RunCommand, root: Path, output: OutputCallback) -> int:
-        """Run the command in the root file system `root` and return its exit code.
-
-        Raises StartFailed if it cannot be started. Cancellation removes the container.
-        """
+        """Run the command in `root` and return its exit code. Cancellation removes the container. Raises StartFailed."""
         id = _ID_PREFIX + hex_id()[:24]
         bundle = self._bundles / id
         bundle.mkdir(mode=0o700)
@@ -210,7 +204,6 @@ def _seccomp_profile(granted: tuple[str, ...]) -> dict[str, Any]:
 
 
 def _read_runtime_error(log: Path) -> str:
-    """Return the error that the OCI runtime logged, if any."""
     try:
         return log.read_text(errors="replace").strip()
     except FileNotFoundError:
@@ -224,6 +217,5 @@ async def _forward_output(reader: asyncio.StreamReader | None, stream: int, outp
 
 
 def build_host_config(resources: Resources, shm_size: int) -> HostConfig:
-    """Convert a build's resource limits to a container's HostConfig."""
     limits = {name: getattr(resources, name) for name in Resources.__struct_fields__}
     return HostConfig(**limits, shm_size=shm_size or DEFAULT_SHM_SIZE)

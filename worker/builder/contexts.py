@@ -49,7 +49,7 @@ async def unpack_context(body: AsyncIterator[bytes], directory: Path, helpers: H
         if len(head) >= BLOCK_SIZE:
             break
     if not head:
-        raise InvalidArgument("the build context is empty: send a tar archive with a Dockerfile in it")
+        raise InvalidArgument("build context is empty: send a tar archive that contains a Dockerfile")
     if not detect_compression(head) and not _is_tar(head):
         return await _read_bare_dockerfile(head, body)
     await helpers.run("unpack", prepend_bytes(head, body), folder=str(directory), max_bytes=max_size)
@@ -57,7 +57,6 @@ async def unpack_context(body: AsyncIterator[bytes], directory: Path, helpers: H
 
 
 def read_dockerfile(directory: Path, name: str) -> str:
-    """Return the Dockerfile's text. Raises InvalidArgument if it is missing."""
     data = _read_context_file(directory, name)
     if data is None and name == "Dockerfile":
         data = _read_context_file(directory, "dockerfile")
@@ -67,7 +66,7 @@ def read_dockerfile(directory: Path, name: str) -> str:
 
 
 async def split_leading_dockerfile(body: AsyncIterator[bytes], name: str) -> tuple[str, AsyncIterator[bytes]]:
-    """Return the text of the body's first record (common/protocol/context_transfer.py) and the rest of the body. Raises InvalidArgument."""
+    """Return the text of the body's first record (see context_transfer.py) and the rest of the body. Raises InvalidArgument."""
     head = b""
     async for chunk in body:
         head += chunk
@@ -76,18 +75,17 @@ async def split_leading_dockerfile(body: AsyncIterator[bytes], name: str) -> tup
             raise InvalidArgument(f"{name} is larger than {_MAX_FILE_SIZE} bytes")
         if len(head) >= 4 + size:
             return _decode_text(head[4 : 4 + size], name), prepend_bytes(head[4 + size :], body)
-    raise InvalidArgument(f"the request ends before {name} does")
+    raise InvalidArgument(f"unexpected end of the request body while reading {name}")
 
 
 def _decode_text(data: bytes, name: str) -> str:
     try:
         return decode_text(data, "replace")
     except ValueError as error:
-        raise InvalidArgument(f"{name} cannot be read: {error}") from None
+        raise InvalidArgument(f"failed to read {name}: {error}") from None
 
 
 def read_dockerignore(directory: Path, name: str = ".dockerignore") -> str | None:
-    """Return the text of a .dockerignore, or None if it is missing. Raises InvalidArgument."""
     data = _read_context_file(directory, name)
     return None if data is None else decode_dockerignore(data)
 
@@ -159,7 +157,7 @@ async def fetch_remote(url: str) -> AsyncIterator[bytes]:
     """Stream the archive or Dockerfile at an HTTP URL. Raises InvalidArgument."""
     if not is_download_url(url):
         raise InvalidArgument(
-            f"cannot build from {url!r}: give a folder, a git repository, or the http address of an archive"
+            f"unsupported build context {url!r}: use a directory, a git repository or the HTTP URL of an archive"
         )
     async with fetch_url(url, f"failed to download remote context: {url}") as response:
         async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
@@ -193,12 +191,12 @@ async def resolve_named_contexts(
         elif is_download_url(source):
             directory.mkdir()
             if await unpack_context(fetch_remote(source), directory, helpers, max_size) is not None:
-                raise InvalidArgument(f"the build context {name!r} at {source} is no tar archive")
+                raise InvalidArgument(f"build context {name!r} at {source} is not a tar archive")
             contexts[name] = BuildContext(folder=directory)
         else:
             raise Unsupported(
-                f"the build context {name!r} at {source!r} is not supported: give a folder, a git repository, the http address of an "
-                f"archive, or {IMAGE_SCHEME}NAME"
+                f"unsupported source {source!r} for build context {name!r}: use a directory, a git repository, the "
+                f"HTTP URL of an archive or {IMAGE_SCHEME}NAME"
             )
     return contexts
 
@@ -211,4 +209,4 @@ def _move_top_level_dir(upload_dir: Path, name: str, target: Path) -> None:
             raise FileNotFoundError
         os.rename(path, target)
     except FileNotFoundError:
-        raise InvalidArgument(f"the build context's archive has no folder {name!r} at its top") from None
+        raise InvalidArgument(f"build context archive has no top-level directory {name!r}") from None

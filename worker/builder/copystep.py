@@ -175,7 +175,7 @@ async def open_origin(stage: StageRunner, origin: str, reporter: StepReporter) -
     """Yield the directory that `--from` refers to: the context, a named context, a stage or an image."""
     build, named = stage.build, origin_context(stage, origin)
     if not origin and named is None:
-        raise InvalidArgument("there is no build context to copy from: it was not sent")
+        raise InvalidArgument("cannot copy from the build context: the client did not send one")
     if isinstance(named, BuildContext):
         if named.fill:
             await named.fill()
@@ -211,6 +211,6 @@ async def origin_stack(build: Build, stage: int, origin: str, named: str | None,
         image = await build.bases.resolve(name, build.request.platform, reporter)
     except ShoalError as error:
         if suggestion := closest_match(name, [other.name for other in build.plan.every[:stage] if other.name]):
-            error.message += f" (did you mean the stage {suggestion}?)"
+            error.message += f" (did you mean stage {suggestion}?)"
         raise
     return LayerStack(tuple(image.chains))

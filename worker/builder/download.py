@@ -30,13 +30,13 @@ async def download(url: str, directory: Path, checksum: str, reporter: StepRepor
     if name in (".", "..") or "\0" in name:
         raise InvalidArgument(f"cannot determine filename for url: {url}")
     if checksum and not checksum.startswith("sha256:"):
-        raise InvalidArgument(f"the checksum {checksum!r} is not supported: give it as sha256:<hex>")
+        raise InvalidArgument(f"unsupported checksum {checksum!r}: use sha256:<hex>")
     path = directory / name
-    async with fetch_url(url, f"fetching {url} failed") as response:
+    async with fetch_url(url, f"failed to download {url}") as response:
         digest = await _write_body(response, path, reporter)
         _set_mtime(response, path)
     if checksum and digest != checksum:
-        raise InvalidArgument(f"digest mismatch for {url}: it is {digest}, not {checksum}")
+        raise InvalidArgument(f"digest mismatch for {url}: expected {checksum}, got {digest}")
     return name
 
 

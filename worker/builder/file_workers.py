@@ -119,5 +119,5 @@ class HelperPool:
         assert process.stdout is not None
         line = await process.stdout.readline()
         if not line.endswith(b"\n"):
-            raise ShoalError("the process that works on the build's files has ended: see the daemon's log")
+            raise ShoalError("build helper process exited unexpectedly: check the daemon log")
         return line

@@ -38,10 +38,7 @@ ANONYMOUS_CLIENT = StaticBuildClient()
 
 
 async def clone_source(source: GitSource, into: Path, client: BuildClient = ANONYMOUS_CLIENT) -> Path:
-    """Clone into the empty directory `into` with the client's credentials, and return the source's subdirectory.
-
-    Raises InvalidArgument, Unsupported.
-    """
+    """Clone into the empty directory `into` and return the source's subdirectory. Raises InvalidArgument, Unsupported."""
     source, credentials = _split_credentials(source)
     environment = isolated_git_environment() | await _auth_env(source, credentials, client)
     async with AsyncExitStack() as stack:
@@ -57,8 +54,8 @@ async def clone_source(source: GitSource, into: Path, client: BuildClient = ANON
             }
         elif uses_ssh(source):
             raise Unsupported(
-                f"the daemon has no key for {source.url}: give it your agent by `docker build --ssh default`, or build by `shoal build`, "
-                "which fetches the repository with your own keys"
+                f"no SSH key available for {source.url}: forward your agent with `docker build --ssh default`, or "
+                "use `shoal build`, which fetches the repository with your own keys"
             )
         checkout = await fetch_repository(source, into, environment)
     check_commit(source, checkout)
@@ -78,7 +75,7 @@ async def fetch_repository(source: GitSource, into: Path, environment: Mapping[s
         checkout.mkdir()
         failure = await _run_all(fetch_commands(source, checkout, refs, whole=True), environment)
     if failure:
-        raise InvalidArgument(f"fetching {source.url} failed: {failure}")
+        raise InvalidArgument(f"failed to fetch {source.url}: {failure}")
     return checkout
 
 
@@ -87,11 +84,11 @@ async def resolve_remote_commit(source: GitSource, directory: Path, environment:
     reference = source.reference or "HEAD"
     failure, output = await _run_git(ls_remote_command(source, directory), environment, _LIST_REFS_TIMEOUT)
     if failure:
-        raise InvalidArgument(f"asking {source.url} failed: {failure}")
+        raise InvalidArgument(f"failed to list the refs of {source.url}: {failure}")
     refs = [line.partition("\t") for line in output.splitlines()]
     commit = next((commit for commit, _, name in refs if name == reference), "")
     if not commit:
-        raise InvalidArgument(f"{source.url} has no {reference.removeprefix('refs/heads/')!r}")
+        raise InvalidArgument(f"ref {reference.removeprefix('refs/heads/')!r} not found in {source.url}")
     return commit
 
 
@@ -106,8 +103,7 @@ def _split_credentials(source: GitSource) -> tuple[GitSource, str]:
 
 async def _auth_env(source: GitSource, credentials: str, client: BuildClient) -> dict[str, str]:
     """Return the git environment that authenticates to the repository's host only.
-
-    The build secrets GIT_AUTH_TOKEN and GIT_AUTH_HEADER take precedence over the credentials in `credentials`.
+    The build secrets GIT_AUTH_TOKEN and GIT_AUTH_HEADER take precedence over `credentials`.
     """
     url = urlsplit(source.url)
     if url.scheme not in _HTTP_SCHEMES:
@@ -167,10 +163,10 @@ async def _run_git(
         async with asyncio.timeout(timeout):
             stdout, stderr = await process.communicate()
     except TimeoutError:
-        return f"git took longer than {timeout} seconds", ""
+        return f"git timed out after {timeout} seconds", ""
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    failure = stderr.decode(errors="replace").strip() or f"git ended with exit code {process.returncode}"
+    failure = stderr.decode(errors="replace").strip() or f"git exited with code {process.returncode}"
     return failure if process.returncode else "", stdout.decode(errors="replace")

@@ -89,13 +89,15 @@ class RunRecorder:
         try:
             await self._create_container(code, self._started_at, changes)
         except (ShoalError, OSError) as error:  # must not mask the result of the build
-            log.warning("the container of a build's command could not be kept", error=str(error))
+            log.warning("failed to keep intermediate container", error=str(error))
 
     async def _create_container(self, code: int, started: datetime, changes: Path | None) -> None:
         assert self._intermediates is not None
         build, result = self._stage.build, self._stage.result()
         id, components = self._intermediates.container_id(self._running.step), build.tools.images.components
-        bare_image = replace(result.image, config=ContainerConfig(), comment=f"below the container {id}")
+        bare_image = replace(
+            result.image, config=ContainerConfig(), comment=f"base image of intermediate container {id}"
+        )
         stored = await assemble_image(build, dataclasses.replace(result, image=bare_image), started)
         state = ContainerState(status="exited", exit_code=code, started_at=started, finished_at=datetime.now(UTC))
         containers = self._intermediates.containers

@@ -16,16 +16,16 @@ class ContentsMissing(Conflict):
     """The transfer needs the contents of these files, identified by their index in the listing. Nothing was changed."""
 
     def __init__(self, numbers: list[int]) -> None:
-        super().__init__(f"{len(numbers)} files of the build context are not here yet: send their contents along")
+        super().__init__(
+            f"the contents of {len(numbers)} build context files are missing: resend the request with them"
+        )
         self.file_indexes = numbers
 
 
 async def update_mirror(
     helpers: HelperPool, directory: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
 ) -> BuildContext:
-    """Update `directory` from a transfer (common/protocol/context_transfer.py). Raises ContentsMissing, InvalidArgument,
-    TooLarge, NoSpace.
-    """
+    """Update `directory` from a transfer (see context_transfer.py). Raises ContentsMissing, InvalidArgument, TooLarge, NoSpace."""
     result = await helpers.run("mirror", transfer, folder=str(directory), client=client, now=time.time_ns())
     if "wanted" in result:
         raise ContentsMissing(result["wanted"])

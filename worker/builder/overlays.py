@@ -29,7 +29,7 @@ class StepOverlay:
     """The overlay of one step. `root` is the merged view, `upper` holds the changes, and `directory` is the step's work directory."""
 
     def __init__(self, mounter: LayerMounter, folder: Path, layers: Callable[[], LowerDirs]) -> None:
-        """Prepare an overlay. `layers` provides the lower directories, whose names may differ between calls."""
+        """`layers` provides the lower directories, whose names may differ between calls."""
         self._mounter = mounter
         self._mounted = False
         self._layers = layers
@@ -82,7 +82,6 @@ class StepOverlays:
 
     @asynccontextmanager
     async def temp_dir(self) -> AsyncIterator[Path]:
-        """Provide an empty directory during the block."""
         with translate_disk_full("the build"):
             directory = self._layout.create_work_dir()
         try:
@@ -92,7 +91,7 @@ class StepOverlays:
 
     @asynccontextmanager
     async def open(self, stack: LayerStack, *, runs: bool = False) -> AsyncIterator[StepOverlay]:
-        """Mount an overlay on `stack`. `runs` adds the mount points that a container needs, which never appear in `upper`."""
+        """Mount an overlay on `stack`. `for_container` adds a container's mount points, which never appear in `upper`."""
         async with (
             self._mounted_layers.keep_mounted(self._snapshots.chains_to_mount(stack)),
             self.temp_dir() as directory,

@@ -37,9 +37,7 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
 
 class BuildPlan(msgspec.Struct, frozen=True, kw_only=True):
     """The stages to build, in Dockerfile order and ending with `target`.
-
-    `spare` holds the numbers of those that the target does not need, `every` all stages in the Dockerfile, and `args` the ARGs
-    before the first FROM.
+    `unneeded` holds the numbers of those that the target does not need, and `args` the ARGs before the first FROM.
     """
 
     stages: tuple[Stage, ...]
@@ -108,10 +106,10 @@ def _split_stages(instructions: Sequence[Instruction]) -> tuple[list[ins.Arg], l
             global_args.append(instr)
         else:
             raise parse_error(
-                instr.line, f"no build stage in current context: {instr.text.split()[0]} stands before FROM"
+                instr.line, f"no build stage in current context: {instr.text.split()[0]} appears before FROM"
             )
     if not groups:
-        raise InvalidArgument("the Dockerfile has no FROM: its first instruction names the image to begin with")
+        raise InvalidArgument("the Dockerfile has no FROM instruction: add one to specify the base image")
     return global_args, groups
 
 
@@ -145,10 +143,12 @@ def _make_stage(
     except InvalidArgument as error:
         raise parse_error(start.line, error.message) from None
     if not image:
-        raise parse_error(start.line, f"base name ({start.image}) should not be blank: give the ARG in it a value")
+        raise parse_error(
+            start.line, f"base name ({start.image}) should not be blank: set a value for the ARG that it uses"
+        )
     if image.endswith((":", "@", "/")) and "$" in start.image:
         raise parse_error(
-            start.line, f"base name ({start.image}) is {image!r}: an ARG before FROM has to give its variable a value"
+            start.line, f"base name ({start.image}) expands to {image!r}: set its variable with an ARG before FROM"
         )
     base_stage = (
         None if image in contexts else find_stage_number(earlier, image, number) if not image.isdigit() else None
@@ -160,7 +160,7 @@ def _make_stage(
             continue
         other = find_stage_number(earlier, origin, number)
         if other is None and (origin.isdigit() or origin.lower() in names):
-            raise parse_error(line, f"invalid from flag value {origin}: it names no stage before this one")
+            raise parse_error(line, f"invalid from flag value {origin}: must refer to an earlier stage")
         if other is not None:
             needs.add(other)
     return Stage(
@@ -187,7 +187,7 @@ def _find_target(stages: Sequence[Stage], target: str) -> Stage:
     if number is None:
         names = ", ".join(stage.name for stage in stages if stage.name)
         raise NotFound(
-            f"target stage {target!r} could not be found" + (f": the Dockerfile has {names}" if names else "")
+            f"target stage {target!r} could not be found" + (f" (available stages: {names})" if names else "")
         )
     return stages[number]
 

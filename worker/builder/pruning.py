@@ -110,8 +110,7 @@ class BuildCache:
         return [row.to_api() for row in self.list_records() if row.kind != "internal"]
 
     async def prune(self, filters: Filters, *, every: bool, keep: int = 0, free: int = 0) -> dict[str, Any]:
-        """Remove unused records, least recently used first. Records shared with images are kept unless `every` is set.
-
+        """Remove unused records, least recently used first. Records shared with images are kept unless `prune_all` is set.
         Stops once the cache is down to `keep` bytes or the disk has `free` bytes available. Raises InvalidArgument.
         """
         removable = _prune_predicate(filters, every)
@@ -170,7 +169,7 @@ class BuildCache:
                 await self.maintain()
             except (ShoalError, OSError) as error:
                 # A helper was killed or the disk is full. The next build triggers a retry.
-                log.warning("the size of the build cache could not be determined", error=str(error))
+                log.warning("build cache maintenance failed", error=str(error))
 
     async def maintain(self) -> None:
         sizes: dict[str, int] = {}
@@ -209,7 +208,6 @@ def _prune_predicate(filters: Filters, prune_all: bool) -> Callable[[CacheRecord
 
 
 def _filter_predicate(filters: Filters) -> Callable[[CacheRecord], bool]:
-    """Compile the filters into a predicate. Raises InvalidArgument."""
     cutoffs = [parse_datetime(text) for name in ("until", "unused-for") for text in filters.values(name)]
     if len(cutoffs) > 1:
         raise InvalidArgument("more than one until filter specified")

@@ -159,12 +159,12 @@ class RunMounts:
             if value is not None:
                 self._add_secret(spec, id, value, secrets_dir / str(number), prepared)
             elif spec.required:
-                raise InvalidArgument(f"secret {id}: not found: give it to the build with --secret id={id},src=FILE")
+                raise InvalidArgument(f"secret {id}: not found: pass --secret id={id},src=FILE")
 
     def _add_secret(self, spec: RunMount, id: str, value: bytes, path: Path, prepared: PreparedMounts) -> None:
         if spec.env is not None:
             if b"\0" in value:
-                raise InvalidArgument(f"secret {id}: it holds a NUL byte, which no environment variable can hold")
+                raise InvalidArgument(f"secret {id} contains a NUL byte and cannot be used as an environment variable")
             prepared.env.append(f"{spec.env or id}={value.decode('utf-8', 'surrogateescape')}")
             if not spec.target:
                 return
@@ -188,12 +188,12 @@ class RunMounts:
                 if not number and "SSH_AUTH_SOCK" not in self._stage.state.variables():
                     prepared.env.append(f"SSH_AUTH_SOCK={target}")
             elif spec.required:
-                raise InvalidArgument(f"the client offers no SSH agent {id!r}: give it to the build with --ssh {id}")
+                raise InvalidArgument(f"no SSH agent {id!r} is forwarded from the client: pass --ssh {id}")
 
 
 def _add_tmpfs(spec: RunMount, prepared: PreparedMounts) -> None:
     if spec.size and not re.fullmatch(r"\d+[kmgKMG]?[bB]?", spec.size):
-        raise InvalidArgument(f"invalid value for size: {spec.size!r}: write it as 64m or in bytes")
+        raise InvalidArgument(f"invalid value for size: {spec.size!r}: use a number of bytes or a size such as 64m")
     size = [f"size={spec.size.rstrip('bB')}"] if spec.size else []
     options = ["nosuid", "nodev", "noexec", "mode=1777", *size]
     prepared.mounts.append({"destination": spec.target, "type": "tmpfs", "source": "tmpfs", "options": options})
@@ -206,10 +206,10 @@ def _expand_mount(stage: StageRunner, spec: RunMount) -> RunMount:
     has_default = spec.kind in ("secret", "ssh")  # these kinds have a default target
     target = "" if has_default and not spec.target else state.resolve_path(state.expand(spec.target)).rstrip("/")
     if not target and not has_default:
-        raise InvalidArgument(f"invalid mount target {spec.target or '/'!r}: it is the root itself")
+        raise InvalidArgument(f"invalid mount target {spec.target or '/'!r}: cannot mount over the root directory")
     for name in ("uid", "gid"):
         if texts[name] and not texts[name].isdigit():
-            raise InvalidArgument(f"invalid value for {name}: {texts[name]!r} is no number")
+            raise InvalidArgument(f"invalid value for {name}: {texts[name]!r} is not a number")
     if set(texts["mode"]) - set("01234567"):
         raise InvalidArgument(f"invalid value for mode: {texts['mode']!r} is not octal")
     return msgspec.structs.replace(spec, target=target, **texts)

@@ -30,7 +30,7 @@ _SCRIPT_DIR = "/dev/pipes"  # where a heredoc with a shebang is mounted
 
 
 class _Script(msgspec.Struct, frozen=True):
-    """The argv to run (`words`) and, if it names a script file, that file's `body`."""
+    """A command and, if `argv` names a script file, that file's `body`."""
 
     words: list[str]
     body: bytes = b""
@@ -73,7 +73,6 @@ async def _execute(
     network: str,
     overlay: StepOverlay,
 ) -> int:
-    """Run the command and return its exit code."""
     build, config = stage.build, stage.state.config
     async with AsyncExitStack() as stack:
         prepared = await mounts.prepare(overlay.directory, reporter, stack)

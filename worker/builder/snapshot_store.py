@@ -85,7 +85,6 @@ class SnapshotStore:
         return self._by_id[id] if id else None
 
     def referenced_chains(self) -> Iterator[str]:
-        """Yield the chain ids of the layers that the cache needs."""
         for snapshot in self._by_id.values():
             yield from snapshot.base
             if snapshot.chain:

@@ -35,7 +35,6 @@ class StageRunner:
     """Runs one stage, once. `state` is the config so far, and `stack` and `identity` describe the files so far."""
 
     def __init__(self, build: Build, stage: Stage, start: Callable[[Stage], None]) -> None:
-        """Prepare a stage. `start` is called to launch another one."""
         self.build = build
         self._start_stage = start
         self.stage = stage
@@ -60,7 +59,6 @@ class StageRunner:
         return self.result()
 
     def result(self) -> StageResult:
-        """Return the stage's result so far."""
         base = self._base_result
         return StageResult(
             image=msgspec.structs.replace(base.image, config=self.state.config, author=self.state.author),
@@ -83,7 +81,9 @@ class StageRunner:
             return await self.build.wait_for_stage(base)
         named = self.build.request.contexts.get(base)
         if isinstance(named, BuildContext):
-            raise InvalidArgument(f"a folder cannot be built from: use FROM scratch and COPY --from={base}")
+            raise InvalidArgument(
+                f"cannot use a directory context as a base image: use FROM scratch and COPY --from={base}"
+            )
         if base == SCRATCH and named is None:
             target = platforms.parse_platform(platform) if platform else platforms.host_platform()
             image = ImageConfig(
@@ -162,7 +162,6 @@ class StageRunner:
         return self._config_digest_cache[1]
 
     def append_history(self, text: str, snapshot: Snapshot | None) -> None:
-        """Append a history entry and, if there is a snapshot, push it onto the stack."""
         self._history.append((text, snapshot))
         if snapshot is not None:
             self.stack = LayerStack(self.stack.base, (*self.stack.snapshots, snapshot.id))
@@ -201,7 +200,6 @@ class StageRunner:
 
 
 def _image_reference(text: str) -> str:
-    """Strip the docker-image:// prefix that a named context may have."""
     return text.removeprefix("docker-image://")
 
 
@@ -228,7 +226,7 @@ async def run_stages(build: Build, save_image: Callable[[Stage], Coroutine[Any, 
             def start(stage: Stage) -> None:
                 run = StageRunner(build, stage, start).run()
                 if stage.number in build.plan.spare:
-                    build.stages[stage.number] = asyncio.create_task(run, name=f"spare stage {stage.label}")
+                    build.stages[stage.number] = asyncio.create_task(run, name=f"unneeded stage {stage.label}")
                     group.create_task(_try_unneeded_stage(build, stage, save_image))
                     return
                 build.stages[stage.number] = group.create_task(run, name=f"stage {stage.label}")

@@ -25,14 +25,12 @@ from worker.engine.spec.validate import parse_signal
 from worker.images.config import ImageConfig
 
 DEFAULT_SHELL = ("/bin/sh", "-c")
-_EXPOSE_FORMAT_WARNING = (
-    "ExposeInvalidFormat: EXPOSE names the container's ports alone: of {!r} only the last one counts"
-)
+_EXPOSE_FORMAT_WARNING = "ExposeInvalidFormat: EXPOSE takes only container ports: the host part of {!r} is ignored"
 
 _JSON_ARGS_WARNING = (
-    "JSONArgsRecommended: {} is no list in JSON, and a shell will run it as it stands: write double quotes and commas"
+    "JSONArgsRecommended: {} is not a valid JSON array and will be run by a shell: use double quotes and commas"
 )
-_KEY_VALUE_WARNING = "LegacyKeyValueFormat: the value of {0} begins with '=': write {0}=VALUE, without spaces"
+_KEY_VALUE_WARNING = "LegacyKeyValueFormat: the value of {0} starts with '=': use {0}=VALUE without spaces"
 
 
 class StageState:
@@ -72,7 +70,6 @@ class StageState:
         return list(self.config.shell or DEFAULT_SHELL)
 
     def command_argv(self, command: Command) -> list[str]:
-        """Return the argv for a Dockerfile command."""
         if command.shell and (text := command.words[0]).startswith("[") and text.endswith("]"):
             self.warnings = [_JSON_ARGS_WARNING.format(text)]
         return [*self.shell(), *command.words] if command.shell else list(command.words)
@@ -102,7 +99,7 @@ class StageState:
         handler = getattr(self, f"_{type(instr).__name__.lower()}")
         text: str = handler(instr)
         if len(msgspec.json.encode(self.config)) > MAX_IMAGE_CONFIG_SIZE:
-            raise InvalidArgument(f"the image's configuration has more than {MAX_IMAGE_CONFIG_SIZE >> 20} MB")
+            raise InvalidArgument(f"image configuration exceeds the limit of {MAX_IMAGE_CONFIG_SIZE >> 20} MB")
         return text
 
     def _update_config(self, **changes: Any) -> None:
@@ -210,7 +207,7 @@ def parse_exposed_ports(word: str) -> list[str]:
     numbers, _, protocol = word.lower().rpartition(":")[2].partition("/")
     first, _, last = numbers.partition("-")
     if not first.isdigit() or (last and not last.isdigit()) or protocol not in ("", "tcp", "udp", "sctp"):
-        raise InvalidArgument(f"invalid containerPort: {word}: write it as 80, 80/udp or 8000-8010")
+        raise InvalidArgument(f"invalid containerPort: {word}: use a format such as 80, 80/udp or 8000-8010")
     if not 0 < int(first) <= int(last or first) < 1 << 16:
         raise InvalidArgument(f"invalid containerPort: {word} is not within 1-65535")
     return [f"{port}/{protocol or 'tcp'}" for port in range(int(first), int(last or first) + 1)]

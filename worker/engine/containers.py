@@ -102,7 +102,6 @@ class Containers:
         return self._deps.index.get(ref)
 
     def list(self) -> Sequence[Container]:
-        """Return all containers, newest first."""
         return sorted(self._deps.index, key=lambda c: c.record.created, reverse=True)
 
     async def create(
@@ -129,7 +128,7 @@ class Containers:
         *,
         flat_read_only: bool = False,
     ) -> tuple[Container, Sequence[str]]:
-        """Create a container and return it with warnings. With `flat_read_only`, submounts of read-only binds stay writable."""
+        """Create a container and return it with warnings. `non_recursive_read_only` keeps submounts of read-only binds writable."""
         return await creation.create(self._deps, name, config, host, networking, flat_read_only=flat_read_only)
 
     async def create_exited(

@@ -16,8 +16,8 @@ _STATUS_COLUMNS = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx")
 class HttpStats(msgspec.Struct, frozen=True, array_like=True):
     """Holds HTTP response statistics.
 
-    `counts` has the number of 1xx, 2xx, … 5xx responses, `failed` the number of connection and response errors, and `seconds` the
-    recent mean response time.
+    `counts` has the number of 1xx, 2xx, … 5xx responses, `failed` the number of connection and response errors, and `mean_latency` the
+    recent mean response time in seconds.
     """
 
     counts: list[float]

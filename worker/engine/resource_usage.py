@@ -36,7 +36,7 @@ class DiskSpace(msgspec.Struct, frozen=True, array_like=True):
 
 
 class StandaloneContainerCounts(msgspec.Struct, frozen=True, array_like=True):
-    """Counts the running containers outside services. `ending` is how many of them would not restart after a reboot."""
+    """Counts the running containers outside services. `non_restarting` ones would not start again after a reboot."""
 
     running: int
     ending: int
@@ -45,7 +45,7 @@ class StandaloneContainerCounts(msgspec.Struct, frozen=True, array_like=True):
 class UsageSample(msgspec.Struct, frozen=True):
     """Holds one usage sample of a node, with `tasks` by task ID and `web` by service name.
 
-    `at` is in seconds on the node's monotonic clock. Earlier releases omit `disk`, `others` and `web`.
+    `at` is in seconds on the node's monotonic clock. Earlier releases omit `disk`, `standalone` and `web`.
     """
 
     at: float

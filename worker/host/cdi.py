@@ -71,17 +71,14 @@ class CdiFile(_CdiStruct, frozen=True, kw_only=True):
 
 
 class CdiDevices(msgspec.Struct, frozen=True):
-    """Holds the container edits for each device by fully qualified name. `notes` are warnings about what was ignored, and why."""
+    """Holds the container edits for each device by fully qualified name, and warnings about what was ignored."""
 
     devices: dict[str, list[ContainerEdits]] = {}
     notes: list[str] = []
 
 
 def discover_cdi_devices(directories: Iterable[str]) -> CdiDevices:
-    """Load the CDI specs.
-
-    Later directories take precedence. A device that is defined twice in one directory is ambiguous and is ignored.
-    """
+    """Load the CDI specs. Later directories take precedence, and a device defined twice in one directory is ignored."""
     result, origins, ambiguous = CdiDevices(), dict[str, Path](), set[str]()
     for directory in dict.fromkeys(directories):
         for path in sorted(Path(directory).glob("*.*")):
@@ -91,7 +88,7 @@ def discover_cdi_devices(directories: Iterable[str]) -> CdiDevices:
                 name = f"{file.kind}={device.name}"
                 if name in origins and origins[name].parent == path.parent:
                     ambiguous.add(name)
-                    result.notes.append(f"{name} is in {origins[name]} and in {path}, so neither counts")
+                    result.notes.append(f"device {name} is ignored because both {origins[name]} and {path} define it")
                 origins[name] = path
                 result.devices[name] = [file.container_edits, device.container_edits]
     for name in ambiguous:
@@ -105,8 +102,8 @@ def _read_spec(path: Path, notes: list[str]) -> CdiFile | None:
         data = msgspec.json.encode(msgspec.yaml.decode(path.read_bytes()))
         file = parse_json(data, CdiFile, unknown)
     except (OSError, TypeError, msgspec.MsgspecError, InvalidArgument) as error:
-        notes.append(f"{path} cannot be read: {str(error).removeprefix('invalid request: ')}")
+        notes.append(f"failed to load {path}: {str(error).removeprefix('invalid request: ')}")
         return None
     if unknown:
-        notes.append(f"{path} asks for what Shoal does not know, and containers do not get: {', '.join(unknown)}")
+        notes.append(f"ignoring unsupported fields in {path}: {', '.join(unknown)}")
     return file

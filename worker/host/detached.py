@@ -11,11 +11,9 @@ _SOURCE_ROOT = str(Path(__file__).resolve().parents[2])
 
 
 def start_detached(module: str, argument: str, errors: Path, stdin: int = subprocess.DEVNULL) -> None:
-    """Run `python -m MODULE ARGUMENT`, which must daemonize immediately.
-
-    This blocks. Raises OSError or subprocess.SubprocessError.
-
-    The process can import only the standard library and Shoal's own modules. Its output goes to the file `errors`.
+    """Run `python -m MODULE ARGUMENT`, which must daemonize immediately, with its output in `log_file`.
+    This blocks. The process can import only the standard library and Shoal's own modules. Raises OSError or
+    subprocess.SubprocessError.
     """
     with errors.open("wb") as file:
         subprocess.run(

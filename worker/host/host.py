@@ -42,7 +42,6 @@ def hostname() -> str:
 
 @cache
 def operating_system() -> str:
-    """Return PRETTY_NAME from os-release, or "Linux" if it is missing."""
     for line in _read_lines("/etc/os-release"):
         key, _, text = line.partition("=")
         if key == "PRETTY_NAME":
@@ -153,7 +152,6 @@ def supported_limits(cgroups: CgroupHierarchies) -> dict[str, bool]:
 
 
 def _init_binary_name() -> str:
-    """Return the name of the executable used for `--init`, or "" if none is installed."""
     try:
         return find_init_binary().name
     except Unavailable:
@@ -201,13 +199,11 @@ def _registry_config(settings: Settings) -> dict[str, Any]:
 
 
 def _address_pools(settings: Settings) -> list[dict[str, Any]]:
-    """Return the address pools from which new networks get their subnets."""
     pools = (text.rpartition(":") for text in (*settings.address_pools, *settings.ipv6_pools))
     return [{"Base": base, "Size": int(size)} for base, _, size in pools]
 
 
 def filesystem_type(path: Path) -> str:
-    """Return the type of the file system that holds `path`, determined by the longest matching mount point."""
     fs_type, length = "unknown", -1
     for line in _read_lines("/proc/self/mountinfo"):
         fields = line.split()

@@ -56,7 +56,6 @@ def _matches_entry(
 
 
 def _split_host_port(entry: str) -> tuple[str, str]:
-    """Split an entry into its host and its port, which may be ""."""
     if entry.startswith("["):
         name, _, rest = entry[1:].partition("]")
         return name, rest.removeprefix(":")

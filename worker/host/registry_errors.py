@@ -13,7 +13,7 @@ _CODE_BY_STATUS = {401: "UNAUTHORIZED", 403: "DENIED", 429: "TOOMANYREQUESTS"}
 _DEFAULT_MESSAGES = {
     "UNAUTHORIZED": "authentication required",
     "DENIED": "requested access to the resource is denied",
-    "TOOMANYREQUESTS": "the registry wants fewer requests: try again later",
+    "TOOMANYREQUESTS": "registry rate limit exceeded: try again later",
 }
 
 
@@ -28,7 +28,9 @@ class RegistryError(Exception):
         if scope_lacks and self.code in ("", "UNAUTHORIZED"):
             self.code, message = "DENIED", ""
         self.code = self.code or _CODE_BY_STATUS.get(status, "")
-        self.message = message or _DEFAULT_MESSAGES.get(self.code, f"the registry answered {status} at {url}")
+        self.message = message or _DEFAULT_MESSAGES.get(
+            self.code, f"the registry responded with status {status} for {url}"
+        )
         super().__init__(self.text)
 
     @property

@@ -28,7 +28,7 @@ async def fetch_url(url: str, prefix: str) -> AsyncIterator[ClientResponse]:
         async with _follow_redirects(url) as response:
             if response.status != 200:
                 kind = NotFound if response.status == 404 else InvalidArgument
-                raise kind(f"{prefix}: the server answered {response.status}")
+                raise kind(f"{prefix}: the server responded with status {response.status}")
             yield response
     except (ClientError, TimeoutError) as error:
         raise InvalidArgument(f"{prefix}: {describe_request_error(error)}") from None
@@ -55,11 +55,11 @@ async def _follow_redirects(url: str) -> AsyncIterator[ClientResponse]:
             if external:
                 _reject_local_address(target.host or "")
                 resolver.checked = proxy_for_url(target) is None  # with a proxy, only the proxy's name is resolved
-        raise ClientError(f"it redirects more than {_MAX_REDIRECTS} times")
+        raise ClientError(f"stopped after {_MAX_REDIRECTS} redirects")
 
 
 class _GuardedResolver(ThreadedResolver):
-    """Resolves host names. While `checked` is set, it rejects those that resolve to this host."""
+    """Resolves host names. While `reject_local` is set, it rejects those that resolve to this host."""
 
     checked = False
 
@@ -81,8 +81,7 @@ class _GuardedResolver(ThreadedResolver):
 
 
 def _reject_local_address(host: str) -> None:
-    """Raise ClientError if `host` is an address of this host."""
     if is_local_address(host):
         raise ClientError(
-            f"it redirects to {host}, which is this machine's own: give that address itself if you mean it"
+            f"refusing to follow a redirect to {host}, an address of this host: if that is intended, use the address directly"
         )

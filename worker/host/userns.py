@@ -44,7 +44,7 @@ class UserNamespace:
         for parent in self._directory.parents:
             if not parent.stat().st_mode & 0o001:
                 raise Unsupported(
-                    f"userns-remap needs a --state that all users may walk to, which {parent} does not let them"
+                    f"userns-remap requires a --state directory that all users can traverse, but {parent} is not world-executable"
                 )
         ensure_private_dir(self._directory)
         # left by an interrupted start
@@ -63,15 +63,14 @@ class UserNamespace:
             os.close(self.open_idmapped_mount(self._root))
         except OSError as error:
             raise Unsupported(
-                f"userns-remap needs mounts that translate ids, which {self._root} cannot have here ({error.strerror}): "
-                "Linux 5.19 has them for ext4, xfs and btrfs, 6.3 for tmpfs"
+                f"userns-remap requires idmapped mounts, which are not supported for {self._root} "
+                f"({error.strerror}): use Linux 5.19 or later with ext4, xfs or btrfs, or 6.3 or later with tmpfs"
             ) from None
 
     def _is_pinned(self) -> bool:
         return self.namespace_path.exists() and self.namespace_path.stat().st_dev != self._directory.stat().st_dev
 
     def is_remapped(self, host: HostConfig) -> bool:
-        """Return whether the container runs in the remapped user namespace."""
         return self.ids is not None and host.userns_mode != "host"
 
     def open_idmapped_mount(self, path: Path | str, *, recursive: bool = False) -> int:
@@ -99,13 +98,13 @@ def map_to_host_ids(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
     try:
         bases = [int(Path(f"/proc/{pid}/{kind}_map").read_text().split()[1]) for kind in ("uid", "gid")]
     except (OSError, IndexError):
-        raise Conflict(f"the container's process {pid} has ended: start the container first") from None
+        raise Conflict(f"the container's process {pid} has exited: start the container first") from None
     uid, gid = (base + user[kind] for base, kind in zip(bases, ("uid", "gid"), strict=True))
     return uid, gid
 
 
 def create_owned_netns(users: str, path: Path) -> None:
-    """Pin a new network namespace at `path`, owned by the user namespace `users`. That ownership lets containers see it in /sys."""
+    """Pin a new network namespace at `path`, owned by the user namespace `userns`. That ownership lets containers see it in /sys."""
     with _namespace_holder("nsenter", f"--user={users}", "--", "unshare", "--net") as pid:
         mount(f"/proc/{pid}/ns/net", str(path), flags=MS_BIND)
 
@@ -117,7 +116,7 @@ def _namespace_holder(*command: str) -> Iterator[int]:
         assert process.stdin is not None
         assert process.stdout is not None
         if process.stdout.readline() != b"\n":
-            raise Unsupported(f"this machine makes no user namespaces: {command[0]} failed")
+            raise Unsupported(f"user namespaces are not available on this host: {command[0]} failed")
         try:
             yield process.pid
         finally:

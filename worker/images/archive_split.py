@@ -27,10 +27,10 @@ def split_archive(chunks: Iterator[bytes], directory: Path, max_bytes: int) -> d
     plain = decompress(read_magic(chunks), chunks)
     for number, (entry, data) in enumerate(read_entries(TarSource(plain))):
         if number >= MAX_ARCHIVE_MEMBERS:
-            raise TooLarge(f"the archive has more than {MAX_ARCHIVE_MEMBERS} members: it is no image archive")
+            raise TooLarge(f"invalid image archive: more than {MAX_ARCHIVE_MEMBERS} members")
         size += entry.size
         if size > max_bytes:
-            raise OSError(errno.ENOSPC, "the archive needs more space than is free")
+            raise OSError(errno.ENOSPC, "not enough free space to extract the archive")
         name = _normalize_name(entry.name)
         if entry.type == FILE:
             files[name] = _write_member(directory / str(number), entry, data)
@@ -38,7 +38,7 @@ def split_archive(chunks: Iterator[bytes], directory: Path, max_bytes: int) -> d
             base = posixpath.dirname(name) if entry.type == SYMLINK else ""
             links[name] = _normalize_name(posixpath.join(base, entry.link))
     if not files:
-        raise InvalidArgument("the archive holds no files: it is no image archive")
+        raise InvalidArgument("invalid image archive: it contains no files")
     return {"files": files, "links": links}
 
 

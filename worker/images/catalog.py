@@ -170,7 +170,7 @@ class ImageCatalog:
     def _id_by_prefix(self, text: str, prefix: str) -> str:
         matches = [image for image in self._images if image.startswith(f"sha256:{prefix}")]
         if len(matches) > 1:
-            raise Conflict(f"ambiguous image id {text!r}: it fits {len(matches)} images, give more digits")
+            raise Conflict(f"ambiguous image ID {text!r} matches {len(matches)} images: use a longer prefix")
         return matches[0] if matches else ""
 
     def is_id(self, text: str, image: str) -> bool:

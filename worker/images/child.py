@@ -173,15 +173,14 @@ def _error_code(error: OSError) -> str:
 def _error_message(error: OSError) -> str:
     if error.errno == errno.EROFS:
         return (
-            f"cannot write {error.filename!r}: the container's root file system, or what is mounted there, is read-only"
+            f"cannot write {error.filename!r}: the container's root file system or the mount at that path is read-only"
         )
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return "no space left on the disk: remove what is not needed (shoal system prune)"
+        return "no space left on device: remove unused data with `shoal system prune`"
     return f"{error.strerror or error}: {error.filename}" if error.filename else str(error)
 
 
 def error_response(error: ShoalError | OSError) -> Job:
-    """Encode an error as a job response."""
     if isinstance(error, ShoalError):
         return {"error": error.code, "message": error.message}
     return {"error": _error_code(error), "message": _error_message(error)}

@@ -41,8 +41,7 @@ class ImageComponents:
     ) -> StoredImage:
         """Create an image from a config and its layers, or return the existing image with that config.
 
-        Blobs are written first and the record last. A supplied `manifest` is kept only if it lists exactly the stored layer
-        blobs.
+        Blobs are written first and the record last. `manifest` is kept only if it lists exactly the stored layer blobs.
         """
         image = digest_of(config)
         if image in self.catalog:

@@ -80,13 +80,13 @@ def parse_config(data: bytes) -> ImageConfig:
         raw = msgspec.json.decode(data, type=dict[str, Any])
         config = msgspec.convert(without_nulls(raw), ImageConfig)
     except msgspec.MsgspecError as error:
-        raise InvalidArgument(f"the archive holds an invalid image config: {error}") from None
+        raise InvalidArgument(f"invalid image config: {error}") from None
     if config.os not in ("", "linux"):
         raise InvalidArgument(
-            f"operating system is not supported: the image is made for {config.os!r}; only linux images run here"
+            f"operating system is not supported: the image is for {config.os!r}, but only linux images are supported"
         )
     if not all(diff_id.startswith("sha256:") and len(diff_id) == 71 for diff_id in config.rootfs.diff_ids):
-        raise InvalidArgument("the image's config names a layer by something that is no sha256 digest")
+        raise InvalidArgument("invalid image config: a layer diff ID is not a sha256 digest")
     return config
 
 
@@ -112,7 +112,6 @@ def encode_config(config: ImageConfig) -> bytes:
 
 
 def strip_container_fields(config: ContainerConfig) -> ContainerConfig:
-    """Return a container config reduced to the fields that an image stores."""
     return ContainerConfig(**{name: getattr(config, name) for name in _IMAGE_FIELDS})
 
 

@@ -83,7 +83,7 @@ def remove_paths(root: int, paths: Iterable[str]) -> None:
             continue
         try:
             if base == ".":
-                raise InvalidArgument(f"{path!r} names no file or folder that could be removed")
+                raise InvalidArgument(f"cannot remove {path!r}: the path must end in a file or directory name")
             with suppress(FileNotFoundError):
                 is_dir = stat.S_ISDIR(os.stat(base, dir_fd=parent, follow_symlinks=False).st_mode)
                 (rmtree if is_dir else os.unlink)(base, dir_fd=parent)

@@ -79,7 +79,7 @@ class GarbageCollector:
             await self.collect()
 
     async def collect(self, *, cached: bool = False) -> list[str]:
-        """Remove unreferenced data, including the cache if `cached` is set. Return the removed chain ids, highest first."""
+        """Remove unreferenced data and return the removed chain ids, highest first."""
         removed, trash = self._detach(everything=cached)
         if trash:
             await remove_tree(*trash)
@@ -121,7 +121,6 @@ class GarbageCollector:
         return sorted(blobs, key=lambda blob: blob.used, reverse=True)
 
     def _cache_budget(self, cached: list[_CachedBlob]) -> int:
-        """Return the total bytes that cached blobs are allowed to use."""
         return min(self._cache_limit, (self._layout.free_bytes() + sum(blob.size for blob in cached)) // 10)
 
     def _is_needed(self, digest: str, live: set[str]) -> bool:
@@ -171,7 +170,6 @@ class PullLeases:
         (self._layout.leases / f"{image.removeprefix('sha256:')}.json").unlink(missing_ok=True)
 
     def release_idle(self) -> None:
-        """Release the leases of all pulls that are not running."""
         for file in self._idle_lease_files():
             file.unlink()
 

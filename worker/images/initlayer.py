@@ -59,13 +59,13 @@ def _probe_whiteout_support(directory: Path) -> None:
 
 def _storage_error_message(root: Path, error: OSError) -> str:
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return f"the disk of {root} is full: free some space there, then start again"
+        return f"no space left on the file system of {root}: free some space and start the daemon again"
     if error.errno in (errno.EACCES, errno.EPERM):
         return (
-            f"mounting and marking layers below {root} is not permitted ({error}): the daemon needs all of root's "
-            "capabilities, and a --root on ext4, xfs, btrfs or tmpfs, not on an overlayfs"
+            f"cannot mount layers or set their attributes under {root} ({error}): the daemon requires full root "
+            "capabilities and a --root on ext4, xfs, btrfs or tmpfs, not overlayfs"
         )
     return (
-        f"the file system of {root} cannot hold the writable layers of containers (overlayfs needs trusted xattrs and no "
-        f"overlayfs below it): choose a folder on ext4, xfs, btrfs or tmpfs with --root ({error})"
+        f"the file system of {root} does not support container layers ({error}): overlayfs requires trusted xattrs "
+        "and cannot be nested; set --root to a directory on ext4, xfs, btrfs or tmpfs"
     )

@@ -25,7 +25,7 @@ _ZERO_CHUNK = bytes(_CHUNK_SIZE)  # about one socket write; asyncio would copy a
 _MAX_RESPONSE_BYTES = 64 << 20  # fits the index of an archive with 100,000 members
 # Without these, glibc returns each chunk's memory to the kernel and faults it in again for the next chunk.
 _MALLOC_TUNING_ENV = {"MALLOC_MMAP_THRESHOLD_": str(2 << 20), "MALLOC_TRIM_THRESHOLD_": str(4 << 20)}
-_INCOMPLETE_MESSAGE = "packing the files failed on the way: the archive is not complete"
+_INCOMPLETE_MESSAGE = "failed to archive the files: the archive is incomplete"
 _ERRORS_BY_CODE = {
     kind.code: kind
     for kind in (errors.InvalidArgument, errors.NotFound, errors.TooLarge, errors.NoSpace, errors.Forbidden)
@@ -135,7 +135,7 @@ async def _read_result(process: Process) -> Any:
     assert process.stdout is not None
     line = await read_line(process.stdout)
     if not line.endswith(b"\n"):
-        raise errors.ShoalError(f"the process that works on the files ended with status {await process.wait()}")
+        raise errors.ShoalError(f"file helper process exited unexpectedly with status {await process.wait()}")
     return parse_job_result(line)
 
 
@@ -149,7 +149,7 @@ async def read_line(stream: asyncio.StreamReader) -> bytes:
             return bytes(line + eof.partial)
         except asyncio.LimitOverrunError as overrun:
             line += await stream.readexactly(overrun.consumed)
-    raise errors.ShoalError("the process that works on the files wrote too much output")
+    raise errors.ShoalError("file helper process exceeded the output size limit")
 
 
 def parse_job_result(line: bytes) -> Any:

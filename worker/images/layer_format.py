@@ -29,8 +29,8 @@ async def choose_layer_format(layout: StorageLayout, setting: str) -> str:
     except OSError as error:
         if setting == FORMAT_EROFS:
             raise ShoalError(
-                f"layers as EROFS images cannot be mounted from {layout.root} ({error.strerror}): that needs Linux 6.12 with "
-                "EROFS and a folder on ext4, xfs or btrfs; start with --layer-format files, or auto"
+                f"cannot mount EROFS layers from {layout.root} ({error.strerror}): this requires Linux 6.12 or later "
+                "with EROFS, and a directory on ext4, xfs or btrfs; use --layer-format files or auto"
             ) from None
         return FORMAT_FILES
     finally:

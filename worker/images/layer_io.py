@@ -122,8 +122,6 @@ def pack_layer(plain: Iterator[bytes], blob: Path) -> tuple[str, str, int]:
 
 
 class _DigestCounter:
-    """Computes the digest and size of the data written to it."""
-
     def __init__(self) -> None:
         self._hash = hashlib.sha256()
         self.size = 0
@@ -140,8 +138,7 @@ class _DigestCounter:
 def read_growing_file(path: Path, announcements: int) -> Iterator[bytes]:
     """Yield the bytes of a file that is still being written.
 
-    Each line on the descriptor `announcements` is the number of bytes available so far. EOF on it means that the file is
-    complete.
+    Each line on `sizes_fd` is the number of bytes available so far. EOF on it means that the file is complete.
     """
     with open(path, "rb", buffering=0) as file, open(announcements, "rb", buffering=0, closefd=False) as lines:
         position, text = 0, b""
@@ -150,7 +147,7 @@ def read_growing_file(path: Path, announcements: int) -> Iterator[bytes]:
             available = text.rpartition(b"\n")[0].rpartition(b"\n")[2]
             while position < int(available or 0):
                 if not (data := file.read(min(CHUNK_SIZE, int(available) - position))):
-                    raise InvalidArgument("the blob is shorter than announced")
+                    raise InvalidArgument("blob is shorter than its reported size")
                 position += len(data)
                 yield data
         os.fsync(file.fileno())
@@ -170,7 +167,7 @@ def unpack_tar(plain: Iterator[bytes], directory: Path, options: ExtractOptions,
 
 
 def extract_tar(plain: Iterator[bytes], directory: Path, options: ExtractOptions, *, new: bool = True) -> TarExtractor:
-    """Extract an uncompressed tar into `directory`, creating it if `new` is set, and sync it to disk."""
+    """Extract an uncompressed tar into `directory` and sync it to disk."""
     if new:
         directory.mkdir(mode=0o755)
     root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -127,10 +127,12 @@ class LayerStore:
             result = await run_job(job, source, **options)
             if digest and result["digest"] != digest:
                 raise DigestMismatch(
-                    f"filesystem layer verification failed for digest {digest}: the content is {result['digest']}"
+                    f"filesystem layer verification failed for digest {digest}: got {result['digest']}"
                 )
             if diff_id and result["diff_id"] != diff_id:
-                raise InvalidArgument(f"a layer's content is {result['diff_id']}, but its image says {diff_id}")
+                raise InvalidArgument(
+                    f"layer diff ID mismatch: got {result['diff_id']}, but the image config specifies {diff_id}"
+                )
             chain = _chain_id(parent, result["diff_id"])
             fields = {"chain": chain, "parent": parent, "link": self.new_link_name(), "form": self._format}
             layer = msgspec.convert({**result, **fields}, Layer)
@@ -180,7 +182,6 @@ class LayerStore:
         write_file(temp_dir / "layer.json", msgspec.json.encode(layer))
 
     def new_link_name(self) -> str:
-        """Return an unused short link name."""
         while os.path.lexists(self._layout.links / (name := "".join(secrets.choice(_LINK_ALPHABET) for _ in range(4)))):
             pass
         return name

@@ -60,7 +60,6 @@ class StorageLayout:
         return self.blobs / digest.removeprefix("sha256:")
 
     def all_blobs(self) -> Iterator[tuple[str, Path]]:
-        """Yield the digest and path of each blob."""
         yield from ((f"sha256:{file.name}", file) for file in self.blobs.iterdir() if file.name[0] != ".")
 
     def partial_blob(self, digest: str) -> Path:
@@ -99,7 +98,6 @@ class StorageLayout:
         return self.uploads / secrets.token_hex(8)
 
     def free_bytes(self) -> int:
-        """Return the free space available for a new layer."""
         status = os.statvfs(self.root)
         return status.f_bavail * status.f_frsize
 
@@ -112,7 +110,7 @@ def translate_disk_full(subject: str) -> Iterator[None]:
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise NoSpace(
-                f"no space left on the disk for {subject}: remove what is not needed (shoal system prune)"
+                f"no space left on device for {subject}: remove unused data with `shoal system prune`"
             ) from None
         raise
 
@@ -124,5 +122,5 @@ async def remove_tree(*paths: Path) -> None:
     )
     _, stderr = await process.communicate()
     if process.returncode:
-        reason = stderr.decode(errors="replace").strip() or f"rm ended with {process.returncode}"
-        raise ShoalError(f"removing files failed: {reason}")
+        reason = stderr.decode(errors="replace").strip() or f"rm exited with status {process.returncode}"
+        raise ShoalError(f"failed to remove files: {reason}")

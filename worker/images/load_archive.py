@@ -44,7 +44,7 @@ class LoadedImage:
 
 @dataclass(frozen=True)
 class LoadProgress:
-    """Reports progress on a layer: `done` of the `total` bytes of its archive member."""
+    """Reports progress on a layer, out of the `total` bytes of its archive member."""
 
     diff_id: str
     done: int
@@ -80,20 +80,20 @@ class ImageArchive:
         """Return the member's file and digest. Raises InvalidArgument if it does not exist."""
         entry = self._files.get(self._resolve(name))
         if entry is None:
-            raise InvalidArgument(f"the image archive names {name!r}, but does not hold it")
+            raise InvalidArgument(f"invalid image archive: referenced file {name!r} is missing")
         return self._folder / entry["file"], entry["digest"]
 
     def verified_blob(self, digest: str) -> Path:
         """Return the file of an OCI layout blob. Raises InvalidArgument if its content does not match `digest`."""
         path, actual = self.member(_blob_name(digest))
         if actual != digest:
-            raise InvalidArgument(f"the image archive is damaged: the content of {digest} is {actual}")
+            raise InvalidArgument(f"invalid image archive: blob {digest} is corrupt, its actual digest is {actual}")
         return path
 
     def read_json(self, name: str) -> bytes:
         path, _ = self.member(name)
         if path.stat().st_size > _MAX_JSON_BYTES:
-            raise InvalidArgument(f"{name!r} in the image archive is larger than {_MAX_JSON_BYTES} bytes")
+            raise InvalidArgument(f"invalid image archive: {name!r} exceeds {_MAX_JSON_BYTES} bytes")
         return path.read_bytes()
 
     def _resolve(self, name: str) -> str:
@@ -148,7 +148,7 @@ def _select_images(candidates: Sequence[ArchivedImage], accept: Callable[[ImageC
     """Return the accepted candidates. Raises NotFound if all of them are rejected."""
     selected = [candidate for candidate in candidates if accept(parse_config(candidate.config))]
     if candidates and not selected:
-        raise NotFound("the archive holds no image for the platform that was asked for")
+        raise NotFound("the archive contains no image for the requested platform")
     return selected
 
 
@@ -160,11 +160,11 @@ def read_archived_images(archive: ImageArchive) -> list[ArchivedImage]:
     elif "index.json" in archive:
         candidates = [_from_oci(archive, entry) for entry in _image_entries(archive)]
     else:
-        raise InvalidArgument("the archive is no image: it has neither a manifest.json nor an index.json")
+        raise InvalidArgument("invalid image archive: it contains neither manifest.json nor index.json")
     for candidate in candidates:
         if len(candidate.diff_ids) != len(candidate.members):
             raise InvalidArgument(
-                f"the image's config has {len(candidate.diff_ids)} layers, but its archive names {len(candidate.members)}"
+                f"invalid image archive: the config lists {len(candidate.diff_ids)} layers, but the manifest lists {len(candidate.members)}"
             )
     return candidates
 
@@ -179,7 +179,9 @@ def _from_oci(archive: ImageArchive, entry: Descriptor) -> ArchivedImage:
     data = archive.read_json(_blob_name(entry.digest))
     manifest = _decode(data, Manifest)
     if manifest.config.media_type not in CONFIG_TYPES:
-        raise InvalidArgument(f"the archive holds a {manifest.config.media_type!r}, which is no container image")
+        raise InvalidArgument(
+            f"unsupported config media type {manifest.config.media_type!r} in archive: not a container image"
+        )
     for blob in (manifest.config, *manifest.layers):
         archive.verified_blob(blob.digest)
     members = [_blob_name(layer.digest) for layer in manifest.layers]
@@ -215,8 +217,8 @@ def _image_entries(archive: ImageArchive) -> Iterator[Descriptor]:
         elif entry.media_type in _MANIFEST_TYPES:
             yield msgspec.structs.replace(entry, annotations=names)
         else:
-            raise InvalidArgument(f"the archive's index names a {entry.media_type!r}, which is no image")
-    raise InvalidArgument("the archive's index has more than 1000 entries")
+            raise InvalidArgument(f"unsupported media type {entry.media_type!r} in archive index: not an image")
+    raise InvalidArgument("invalid image archive: the index has more than 1000 entries")
 
 
 def _is_attestation(entry: Descriptor) -> bool:
@@ -236,4 +238,4 @@ def _decode(data: bytes, kind: Any) -> Any:
     try:
         return msgspec.convert(without_nulls(msgspec.json.decode(data)), kind)
     except msgspec.MsgspecError as error:
-        raise InvalidArgument(f"the image archive's index is invalid: {error}") from None
+        raise InvalidArgument(f"invalid index or manifest in image archive: {error}") from None

@@ -10,7 +10,6 @@ from worker.images.components import ImageComponents
 
 
 def manifest_descriptor(components: ImageComponents, stored: StoredImage) -> dict[str, Any]:
-    """Return the OCI descriptor of the image's manifest."""
     return {
         "mediaType": stored.manifest.media_type,
         "digest": stored.record.manifest,

@@ -47,11 +47,11 @@ class LayerMounter:
         os.chdir(self._links)
 
     async def mount(self, directory: Path, layers: Sequence[str], label: str = "") -> None:
-        """Mount `directory`/upper over `layers` (short names, highest first) at `directory`/merged, with the SELinux `label` on
-        all files.
-        """
+        """Mount `directory`/upper over `layers` (short names, highest first) at `directory`/merged, with the SELinux `label`."""
         if len(layers) > MAX_LAYERS:
-            raise InvalidArgument(f"the image has {len(layers) - 1} layers; at most {MAX_LAYERS - 1} can be stacked")
+            raise InvalidArgument(
+                f"the image has {len(layers) - 1} layers, which exceeds the maximum of {MAX_LAYERS - 1}"
+            )
         rel = os.path.relpath(directory, self._links)
         options = f"lowerdir={':'.join(layers)},upperdir={rel}/upper,workdir={rel}/work,{_OVERLAY_OPTIONS}{context_mount_option(label)}"
         await self._mount("overlay", directory / "merged", f"{rel}/merged", "overlay", 0, options)
@@ -63,9 +63,7 @@ class LayerMounter:
         await self._run_on_thread(directory / "merged", self._mount_idmapped, directory, layers, users, label)
 
     def _mount_idmapped(self, directory: Path, layers: Sequence[str], users: UserNamespace, label: str) -> None:
-        """Stack the overlay on temporary idmapped mounts. overlayfs cannot map ids itself, but it keeps its layers after they
-        are detached.
-        """
+        """Stack the overlay on temporary idmapped mounts: overlayfs cannot map ids itself, but keeps layers that are detached."""
         assert users.ids is not None
         with TemporaryDirectory(dir=users.namespace_path.parent, prefix="layers-") as stage:
             points = [str(number) for number in range(len(layers))]

@@ -46,7 +46,7 @@ class RootfsRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RootfsManager:
-    """Creates, mounts and removes root file systems. `users_of` returns a container's user namespace, or None if it uses the host's."""
+    """Creates, mounts and removes root file systems. `get_userns` returns None for a container in the host's user namespace."""
 
     def __init__(
         self, layout: StorageLayout, layers: LayerStore, users_of: Callable[[str], UserNamespace | None]
@@ -91,7 +91,7 @@ class RootfsManager:
         try:
             return self._records[container]
         except KeyError:
-            raise NotFound(f"No root file system of container {container}", ("container", container)) from None
+            raise NotFound(f"root file system of container {container} not found", ("container", container)) from None
 
     def upper_dir(self, container: str) -> Path:
         return (self._container_dir(container) / "upper").resolve()

@@ -36,7 +36,7 @@ from worker.images.views import ImageViews
 
 
 class LocalImages:
-    """Manages this node's images. `users_of` is passed to `RootfsManager`."""
+    """Manages this node's images. `get_userns` is passed to `RootfsManager`."""
 
     def __init__(
         self,
@@ -141,7 +141,6 @@ class LocalImages:
                 yield chunk
 
     def containers_by_image(self) -> dict[str, Any]:
-        """Map each image id to the containers that use it."""
         users: dict[str, Any] = {}
         for record in self.components.roots.records():
             users.setdefault(record.image, []).append(record.container)

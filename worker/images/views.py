@@ -29,10 +29,7 @@ class ImageViews:
     def list_images(
         self, filters: Filters, *, every: bool, shared: bool = False, whole: bool = False
     ) -> list[dict[str, Any]]:
-        """Return the response of GET /images/json, newest first.
-
-        `every` includes untagged parent images, `shared` computes shared sizes and `whole` adds manifests.
-        """
+        """Return the response of GET /images/json, newest first."""
         images = sorted(self.select(filters), key=_created_at, reverse=True)
         containers = Counter(record.image for record in self._components.roots.records())
         ref_counts = Counter(chain for stored in self._catalog for chain in stored.chains)
@@ -93,7 +90,6 @@ class ImageViews:
         }
 
     def inspect(self, stored: StoredImage) -> dict[str, Any]:
-        """Return the response of GET /images/{name}/json."""
         config = stored.config
         names = self._catalog.references(stored.id)
         size = self._catalog.size(stored)

@@ -35,7 +35,7 @@ PROBE_TIMEOUT = 2.0  # seconds
 
 
 class AddressCheckResult(msgspec.Struct, frozen=True):
-    """Holds the corrected `identity` and a user-facing error (`trouble`). `double` means that another host is running this manager."""
+    """Holds the corrected `identity` and a user-facing `error`. `is_clone` means that another host is running this manager."""
 
     identity: Identity
     trouble: str = ""
@@ -49,9 +49,8 @@ async def check_advertised_address(
     source: Callable[[Sequence[str]], Awaitable[str]],
 ) -> AddressCheckResult:
     """Check the advertised address, and choose a new one if that is safe.
-
-    `holder` returns the node ID of the manager at a host:port, and `source` the local address that reaches the managers. Both
-    return "" if there is none.
+    `probe_manager` returns the node ID of the manager at a host:port, and `find_source` the local address that reaches the managers.
+    Both return "" if there is none.
     """
     host, port = split_host_port(identity.advertise)
     if not _is_missing(host, interfaces):
@@ -66,7 +65,8 @@ async def check_advertised_address(
         return AddressCheckResult(_with_advertise_address(identity, join_host_port(local, port)) if local else identity)
     if identity.address_kind != ADDRESS_AUTOMATIC:
         return AddressCheckResult(
-            identity, _lost_address_message(host, "it was set by --advertise-addr, so no other one is chosen")
+            identity,
+            _lost_address_message(host, "it was set with --advertise-addr, so it is not updated automatically"),
         )
     try:
         return AddressCheckResult(
@@ -119,23 +119,20 @@ def _with_advertise_address(identity: Identity, advertise: str) -> Identity:
 
 def _clone_message(identity: Identity) -> str:
     return (
-        f"another machine is node {identity.node_id} too, and its manager runs at {identity.advertise}: this one is a copy. "
-        '"docker swarm leave --force" on one of them, then let it join again'
+        f"this host is a clone of node {identity.node_id}, whose manager is running at {identity.advertise}: run "
+        '"docker swarm leave --force" on one of the two hosts, then join it again'
     )
 
 
 def _lost_address_message(host: str, reason: str) -> str:
     return (
-        f"the address {host}, at which the other nodes look for this manager, is not on this machine any more: {reason}. Give it "
-        "back, or let the node leave and join again with another --advertise-addr"
+        f"this manager's advertised address {host} is no longer assigned to this host: {reason}. Restore the "
+        "address, or leave the swarm and rejoin with a different --advertise-addr"
     )
 
 
 def list_host_addresses(bridge: str) -> dict[str, list[rtnl.Address]]:
-    """Return the global addresses of each interface, IPv4 first. This blocks briefly.
-
-    Container interfaces are excluded, as is the default bridge, whose name is `bridge`.
-    """
+    """Return the global addresses of each interface, IPv4 first, except container interfaces and `bridge`. This blocks briefly."""
     by_name: dict[str, list[rtnl.Address]] = {}
     with NetlinkSocket() as sock:
         names = rtnl.link_names(sock)

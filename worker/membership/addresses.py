@@ -35,10 +35,7 @@ class NodeAddresses(msgspec.Struct, frozen=True):
 def resolve_node_addresses(
     listen: str, advertise: str, data_path: str, interfaces: Interfaces, *, best: str = ""
 ) -> NodeAddresses:
-    """Resolve the user's options, choosing defaults for empty ones. Raises InvalidArgument.
-
-    `best` is the host to advertise if the options leave that open.
-    """
+    """Resolve the user's options. `default_host` is advertised if they leave that open. Raises InvalidArgument."""
     listening = listen_address(listen, interfaces)
     automatic = not advertise and _is_unspecified(listening)
     advertised = advertise_address((best if automatic else "") or advertise, listening, interfaces)
@@ -61,23 +58,19 @@ def source_address_for(host: str, port: int) -> str:
             probe.connect(remote)
             return str(probe.getsockname()[0])
     except OSError as error:
-        raise Unavailable(
-            f"manager {join_host_port(host, port)} cannot be reached: {error.strerror or error}"
-        ) from None
+        raise Unavailable(f"manager {join_host_port(host, port)} is unreachable: {error.strerror or error}") from None
 
 
 def validate_addresses(addrs: NodeAddresses) -> None:
     """Raise InvalidArgument if the listen address is not local, or the advertised host does not resolve. This blocks on DNS."""
     if _try_bind(addrs.listen) == errno.EADDRNOTAVAIL:
-        raise InvalidArgument(
-            f"--listen-addr: this machine does not have the address {split_host_port(addrs.listen)[0]}"
-        )
+        raise InvalidArgument(f"--listen-addr: {split_host_port(addrs.listen)[0]} is not an address of this host")
     host = split_host_port(addrs.advertise)[0]
     try:
         socket.getaddrinfo(host, None)
     except (OSError, UnicodeError):
         raise InvalidArgument(
-            f"--advertise-addr: {host!r} is no IP address, no interface of this machine and no name that can be looked up"
+            f"--advertise-addr: {host!r} is not an IP address, a network interface or a resolvable hostname"
         ) from None
 
 
@@ -86,8 +79,8 @@ def describe_port_conflict(listen: str) -> str:
     if _try_bind(listen) != errno.EADDRINUSE:
         return ""
     return (
-        f"port {split_host_port(listen)[1]} on this machine is in use by another program: "
-        "end it, or choose another port by --listen-addr"
+        f"port {split_host_port(listen)[1]} is already in use on this host: stop the process that uses it, or "
+        "choose another port with --listen-addr"
     )
 
 
@@ -110,7 +103,7 @@ def split_host_port(text: str, port: int = DEFAULT_MANAGER_PORT) -> tuple[str, i
         host, _, number = text.partition(":")
     invalid = not host or "/" in host or (":" in host and not _is_ip(host))
     if invalid or not number.isdecimal() or not 0 < int(number) < 65536:
-        raise InvalidArgument(f"invalid address {text!r}: write ADDRESS or ADDRESS:PORT")
+        raise InvalidArgument(f"invalid address {text!r}: expected ADDRESS or ADDRESS:PORT")
     return host, int(number)
 
 
@@ -122,7 +115,6 @@ def _is_ip(host: str) -> bool:
 
 
 def join_host_port(host: str, port: int) -> str:
-    """Format HOST:PORT, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -145,7 +137,7 @@ def advertise_address(value: str, listen: str, interfaces: Interfaces) -> str:
         host = _interface_address(host, interfaces) or host
         if host in ("0.0.0.0", "::"):
             raise InvalidArgument(
-                f"--advertise-addr: other nodes cannot reach this node at {host}: give one address of this machine"
+                f"--advertise-addr: other nodes cannot reach this node at {host}: specify one of this host's addresses"
             )
         return join_host_port(host, port)
     if not _is_unspecified(listen):
@@ -180,7 +172,7 @@ def _parse_ip(host: str, option: str) -> str:
     try:
         return str(ip_address(host))
     except ValueError:
-        raise InvalidArgument(f"{option}: {host!r} is neither an IP address nor an interface of this machine") from None
+        raise InvalidArgument(f"{option}: {host!r} is not an IP address or a network interface of this host") from None
 
 
 def sole_host_address(interfaces: Interfaces) -> str:
@@ -190,9 +182,7 @@ def sole_host_address(interfaces: Interfaces) -> str:
     if len(preferred) == 1:
         return preferred[0][0]
     if not preferred:
-        raise InvalidArgument(
-            "could not find the system's IP address - specify one with --advertise-addr, at which the other nodes reach this one"
-        )
+        raise InvalidArgument("could not find the system's IP address - specify one with --advertise-addr")
     listed = " and ".join(f"{address} on {name}" for address, name in preferred)
     raise InvalidArgument(
         "could not choose an IP address to advertise since this system has multiple addresses on different "

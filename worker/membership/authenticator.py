@@ -52,7 +52,7 @@ class UserAuthenticator:
         self._connections: dict[int, tuple[AuthenticatedUser, asyncio.WriteTransport]] = {}
 
     async def authenticate_token(self, token: str) -> AuthenticatedUser:
-        """Authenticate a token. Raises Unauthorized or Unavailable."""
+        """Raises Unauthorized or Unavailable."""
         return await self._authenticate(users_api.credential_digest(token.encode()), "token")
 
     async def authenticate_certificate(self, der: bytes) -> AuthenticatedUser:
@@ -62,7 +62,7 @@ class UserAuthenticator:
     async def redeem_ticket(self, key: str) -> AuthenticatedUser:
         """Redeem a single-use ticket. Raises Unauthorized or Unavailable."""
         if not (digest := await self._call_ticket_api("DELETE", key)):
-            raise Unauthorized("this ticket was used, or is too old: ask for another one")
+            raise Unauthorized("the ticket has expired or was already used: request a new one")
         return await self._authenticate(digest, "ticket's token")
 
     async def issue_ticket(self, token: str, address: str) -> str:
@@ -78,20 +78,18 @@ class UserAuthenticator:
 
     async def _authenticate(self, digest: bytes, kind: str) -> AuthenticatedUser:
         if reason := self._membership.no_manager_reason():
-            raise Unavailable(f"only managers know the cluster's users. {reason}")
+            raise Unavailable(f"cluster users can only be authenticated on a manager. {reason}")
         try:
             async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
                 await self._cache_current.wait()
         except TimeoutError:
             raise Unavailable(
-                "this node's manager is away, or out of touch with the others: until it is back, nobody can tell here who "
-                "the cluster's users are. Use another manager's node, or try again"
+                "cannot authenticate users: this node's manager is unavailable or has lost contact with the other "
+                "managers. Try again, or connect to another manager"
             ) from None
         user, credential = self._credentials.get(digest) or (None, None)
         if user is None or credential is None or credential.until <= time.time():
-            raise Unauthorized(
-                f"this {kind} is no user's of the cluster, or has ended: an admin renews it by `shoal user renew`"
-            )
+            raise Unauthorized(f"the {kind} is invalid or has expired: an admin can renew it with `shoal user renew`")
         self._record_use(user, credential)
         return AuthenticatedUser(user, digest)
 

@@ -24,7 +24,7 @@ async def renew_identity(identity: Identity, managers: Iterable[str], cluster_ke
         response, key = await requests.renew_node_certificate(address, identity)
         renewed = with_certificate(identity, response, key)
         if cluster_key and renewed.role == "manager" and cluster_key not in renewed.known_keys:
-            raise Unavailable("no manager that answers has the cluster's new key")
+            raise Unavailable("no reachable manager has the new cluster key")
         return renewed
 
     return await first_available(managers, renew)

@@ -122,7 +122,7 @@ class SwarmLifecycle:
                 raise Unavailable(ALREADY_IN_SWARM)
             await self._require_no_user_objects()
             if not remotes:
-                raise InvalidArgument("at least 1 remote address is required to join: give a manager's HOST:PORT")
+                raise InvalidArgument("at least 1 remote address is required to join: specify a manager's HOST:PORT")
             remotes = [addresses.join_host_port(*addresses.split_host_port(remote)) for remote in remotes]
             source = "" if advertise else await self._source_address_for(remotes[0])
             addrs = await self._resolve_addresses(listen, advertise, data_path, source)
@@ -130,7 +130,7 @@ class SwarmLifecycle:
             joined, unlock_key = await self._request_identity(remotes, token, availability, addrs)
             await self._membership.switch_identity(joined, keep_state=False, unlock_key=unlock_key)
         if conflict and self._membership.runs_manager:
-            raise Unavailable(f"this node joined as a manager. The manager starts when it can listen: {conflict}")
+            raise Unavailable(f"this node joined as a manager, but the manager cannot start yet: {conflict}")
         await self._wait_for_join()
 
     async def _require_no_user_objects(self, step: str = "joining") -> None:
@@ -138,8 +138,8 @@ class SwarmLifecycle:
         counts = {kind: await self._count_objects(kind) for kind in ("services", "networks", "configs", "secrets")}
         if summary := " and ".join(f"{count} {kind}" for kind, count in counts.items() if count):
             raise Conflict(
-                f"this node has {summary} of its own, which {step} would remove: remove them first "
-                '("docker service rm" and its like), or drop them by "docker swarm leave --force"'
+                f"this node has {summary} of its own, which {step} would delete: remove them first (for example "
+                'with "docker service rm"), or discard them with "docker swarm leave --force"'
             )
 
     async def _count_objects(self, kind: str) -> int:
@@ -255,12 +255,11 @@ class SwarmLifecycle:
             raise Conflict(conflict)
 
     async def _wait_for_manager(self) -> None:
-        """Wait until the local manager responds."""
         try:
             async with asyncio.timeout(MANAGER_START_TIMEOUT):
                 await self._manager.wait_until_up()
         except TimeoutError:
             raise Unavailable(
-                f"the step is done, and the manager is still starting after {MANAGER_START_TIMEOUT:.0f} seconds: "
-                "`docker info` says when it is there"
+                f"the operation succeeded, but the manager is still starting after {MANAGER_START_TIMEOUT:.0f} "
+                "seconds: check its status with `docker info`"
             ) from None

@@ -97,7 +97,6 @@ class ManagerApi:
         )
 
     def require_local_manager(self) -> None:
-        """Raise Unavailable, with the reason, if this node has no manager."""
         if reason := self._membership.no_manager_reason():
             raise Unavailable(reason)
 
@@ -120,10 +119,9 @@ class ManagerApi:
     async def retry_while_starting(
         self, attempt: Callable[[], Awaitable[T]], *, again: bool = True, readable: Callable[[], bool] = _never
     ) -> T:
-        """Run `attempt`. With `again`, retry until a starting manager is listening.
-
-        Raises Unavailable on timeout, if the manager is known to be failing, or if this node stops being a manager. `readable`
-        returns whether the attempt is read-only, and can therefore be repeated after a manager restart interrupts it.
+        """Run `attempt`. With `retry`, repeat it until a starting manager is listening.
+        Raises Unavailable on timeout, if the manager is known to be failing, or if this node stops being a manager. An attempt that a
+        manager restart interrupts is repeated only if `is_repeatable` returns True.
         """
         clock = asyncio.get_running_loop().time
         deadline = clock() + _MANAGER_START_TIMEOUT
@@ -142,11 +140,12 @@ class ManagerApi:
             await asyncio.sleep(_RETRY_DELAY)
 
     async def stream_lines(self, path: str) -> AsyncIterator[bytes]:
-        """Yield the lines of a streaming response until either side closes it."""
         async with self.request("GET", path) as response:
             async for line in response.content:
                 yield line
 
 
 def _unavailable_error(error: Exception) -> Unavailable:
-    return Unavailable(f"this node's manager does not answer ({error}): it starts again by itself, try again")
+    return Unavailable(
+        f"this node's manager is not responding ({error}): it restarts automatically, so try again shortly"
+    )

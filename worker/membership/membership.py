@@ -45,10 +45,7 @@ STORE_LOCATION_FILE = (
 
 
 class Membership:
-    """Holds the node's identity.
-
-    `run` keeps its certificate and role current, and `watch_address` its address. Implements SessionMembership.
-    """
+    """Holds the node's identity and implements SessionMembership. `run` and `watch_address` keep it current."""
 
     def __init__(self, settings: Settings, file: IdentityFile, identity: Identity, process: ManagerProcess) -> None:
         self._settings = settings
@@ -157,7 +154,6 @@ class Membership:
         return self._identity.known_keys
 
     def data_path(self) -> str:
-        """Return the node's address for overlay traffic, or "" if it is standalone."""
         return self._identity.data_path or self._identity.advertise.rpartition(":")[0].strip("[]")
 
     def wait_for_change(self) -> Coroutine[Any, Any, object]:
@@ -182,7 +178,6 @@ class Membership:
         self._run_manager()
 
     def set_session_refusal(self, reason: str) -> None:
-        """Record why managers refuse this node's sessions, or "" once one accepts."""
         self._session_refusal = reason
 
     def apply_update(self, message: wire.MembershipUpdate) -> None:
@@ -253,7 +248,7 @@ class Membership:
     async def wait_until_demoted(self) -> None:
         """Wait until the other managers have demoted this node. Raises Unavailable if none is reachable."""
         others = [address for address in self.managers() if not address.startswith("unix://")]
-        while (await certificates.renew_identity(self._identity, others)).role == "manager":  # noqa: ASYNC110 (others cannot tell by an event)
+        while (await certificates.renew_identity(self._identity, others)).role == "manager":  # noqa: ASYNC110 (there is no event to wait for)
             await asyncio.sleep(RENEWAL_BACKOFF[0])
 
     # -- background work
@@ -269,12 +264,11 @@ class Membership:
                 backoff.reset()
                 delay = self._seconds_until_renewal()
             except (ShoalError, OSError, aiohttp.ClientError) as error:
-                log.warning("the node's certificate could not be renewed yet, trying again", error=str(error))
+                log.warning("failed to renew node certificate, retrying", error=str(error))
                 delay = backoff.next_delay()
             await wait_wall_clock(delay, self._reconcile_needed)
 
     async def watch_address(self) -> None:
-        """Poll for changes of the host's address."""
         while True:
             await asyncio.sleep(ADDRESS_POLL_INTERVAL)
             async with self.transition_lock:
@@ -291,10 +285,10 @@ class Membership:
             self._identity, interfaces, probe, address_check.find_source_address
         )
         if result.trouble and result.trouble != self._address_error:
-            log.error("the other nodes look for this node at another address", reason=result.trouble)
+            log.error("advertised address is not assigned to this host", reason=result.trouble)
         was_clone, self._address_error, self._is_clone = self._is_clone, result.trouble, result.double
         if result.identity != self._identity:
-            log.warning("this machine's address has changed", address=result.identity.advertise)
+            log.warning("host address changed", address=result.identity.advertise)
             await self.switch_identity(result.identity)
         elif was_clone != self._is_clone:
             self._run_manager()
@@ -320,7 +314,7 @@ class Membership:
             self._check_role(update)
         await self._reconcile_stand_in()
         if _missing_cluster_key(update, self._identity):
-            raise Unavailable("this manager has still to get the cluster's new key")
+            raise Unavailable("this manager has not received the new cluster key yet")
         if self._pending_update is update:
             self._pending_update = None
 
@@ -356,7 +350,7 @@ class Membership:
     async def _renew_certificate(self, cluster_key: str) -> None:
         # Ask the local manager last: if it was demoted, it is the last to know.
         renewed = await certificates.renew_identity(self._identity, [*reversed(self.managers())], cluster_key)
-        log.info("the node has a new certificate", role=renewed.role)
+        log.info("renewed node certificate", role=renewed.role)
         if renewed.role == self._identity.role:
             await self._update_in_place(renewed)
         else:
@@ -366,9 +360,11 @@ class Membership:
         if update is None:
             return
         if update.leaving and self._identity.role == "manager":
-            raise Unavailable("this node is to be a worker, but the other managers have not let it go yet")
+            raise Unavailable("demotion is pending: the other managers have not removed this node from the quorum yet")
         if not update.leaving and update.role != self._identity.role:
-            raise Unavailable(f"the managers want this node as a {update.role}, but the one asked has not heard of it")
+            raise Unavailable(
+                f"the role change to {update.role} is pending: the manager that issued the certificate has not seen it yet"
+            )
 
 
 def _build_tls(identity: Identity) -> Tls | None:

@@ -16,9 +16,7 @@ from common.identity import Identity, Keys
 
 
 class StandInCertificate(msgspec.Struct, frozen=True):
-    """Holds a stand-in certificate and its key, in PEM. `beside` is the node certificate that it replaces; renewal requires a
-    new stand-in.
-    """
+    """Holds a stand-in certificate and its key, in PEM. It is used only as long as `node_certificate` is the current one."""
 
     beside: str = ""
     certificate: str = ""
@@ -30,7 +28,6 @@ class StandInFile:
         self._path = state / "stand-in.json"
 
     def load(self) -> StandInCertificate:
-        """Return the stored stand-in, or an empty one if there is none."""
         try:
             return msgspec.json.decode(self._path.read_bytes(), type=StandInCertificate)
         except (OSError, msgspec.DecodeError):

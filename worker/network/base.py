@@ -52,8 +52,8 @@ class SandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Specifies a container's networking. `dns*`, `extra_hosts` and `links` are also written to resolv.conf and hosts.
 
     `assigned` means that the control plane has already allocated the addresses on cluster networks; otherwise they are requested.
-    `privileged` disables anti-spoofing on local networks, since such a container controls the host anyway. `users` is the user
-    namespace that owns the network namespace.
+    `privileged` disables anti-spoofing on local networks, since such a container controls the host anyway. `user_namespace` owns the
+    network namespace.
     """
 
     container_id: str
@@ -163,7 +163,7 @@ class ClusterNetworks(Protocol):
     async def ensure_network(self, network: Network, *, patient: bool = False) -> None:
         """Register an overlay network. Its devices are created when the first sandbox needs them.
 
-        If `patient` is set, wait for a deleted network that still holds the subnet to be removed.
+        If `wait` is set, wait for a deleted network that still holds the subnet to be removed.
         """
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:

@@ -20,7 +20,7 @@ PRESENT = ""  # the state of a resource that only has to exist
 
 
 class NftTable(msgspec.Struct, frozen=True):
-    """Specifies an nftables table by the `script` that creates it from scratch. `place` names the namespace's owner in messages."""
+    """Specifies an nftables table by the `script` that creates it from scratch. `owner` names its namespace in messages."""
 
     name: str
     script: str
@@ -31,10 +31,10 @@ class NftTable(msgspec.Struct, frozen=True):
 class Check(msgspec.Struct, frozen=True, kw_only=True):
     """Describes how to compare and repair one part of the network.
 
-    * `wanted` returns the desired state, or None to skip the check for now. It runs on the event loop and has no side effects.
+    * `desired` returns the desired state, or None to skip the check for now. It runs on the event loop and has no side effects.
     * `read` returns the observed state. It runs in a pool thread, inside `namespace` (the host's if None), and is not used for
       tables.
-    * `ask`, if set, is awaited instead of `read`. It may return None to skip the check.
+    * `fetch`, if set, is awaited instead of `read`. It may return None to skip the check.
     * `repair` restores the desired state.
     * `networks` holds the IDs of the affected networks. It is empty for a node-wide check.
     * `automatic` includes the check in background scans. Turn it off for state that a privileged container may change on purpose.
@@ -54,7 +54,7 @@ CheckSource = Callable[[], Iterable[Check]]  # returns a component's current che
 
 
 class Resource(msgspec.Struct, frozen=True, order=True):
-    """Identifies a checked resource. `network` is a network name, or "" if node-wide. `what` is the noun phrase used in messages."""
+    """Identifies a checked resource. `network` is a network name, or "" if node-wide. `subject` names it in messages."""
 
     network: str
     what: str
@@ -80,5 +80,5 @@ def _describe_difference(subject: str, desired: str | None, observed: str | None
     if observed is None:
         return f"{subject} is missing" + (f": it should be {desired}" if desired else "")
     if desired is None:
-        return f"{subject} should not be there" + (f": it is {observed}" if observed else "")
-    return f"{subject} is {observed or 'there'} instead of {desired or 'there'}"
+        return f"{subject} should not exist" + (f": it is {observed}" if observed else "")
+    return f"{subject} is {observed or 'present'} instead of {desired or 'present'}"

@@ -42,7 +42,6 @@ def render_http_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str,
 
 
 def render_passthrough_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> str:
-    """Render a TCP backend for TLS passthrough."""
     return "\n".join(
         (
             f"backend {site.name}",

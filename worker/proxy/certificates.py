@@ -61,16 +61,13 @@ def normalize_pem(pem: str) -> bytes:
 
 
 def _is_accepted_by_openssl(pem: bytes) -> bool:
-    """Return whether OpenSSL accepts the certificate.
-
-    One bad certificate, such as a short key, makes HAProxy reject the whole configuration.
-    """
+    """Check the certificate, because a single bad one, such as a short key, makes HAProxy reject the whole configuration."""
     with open(os.memfd_create("certificate"), "wb") as file:
         file.write(pem)
         file.flush()
         try:
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(f"/proc/self/fd/{file.fileno()}")
         except ssl.SSLError as error:
-            log.warning("a certificate is not shown at web addresses", error=str(error))
+            log.warning("ignoring certificate rejected by OpenSSL", error=str(error))
             return False
     return True

@@ -84,7 +84,6 @@ def config_fingerprint(plan: ProxyPlan) -> bytes:
 
 
 def read_fingerprint(config: bytes) -> bytes:
-    """Return the fingerprint line of a running configuration."""
     return config[: config.find(b"\n") + 1]
 
 
@@ -104,7 +103,6 @@ def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
 
 
 def certificate_path(host: str) -> str:
-    """Return the path of the file with the hostname's certificate and key."""
     return f"{CERTIFICATES_DIR}/{quoting.sanitize_name(host)}.pem"
 
 
@@ -309,10 +307,7 @@ def _handoff_rules() -> Iterator[str]:
 
 
 def _successor_backend() -> str:
-    """Render the backend that reaches the successor, matching the client's TLS and HTTP version.
-
-    The successor handles timeouts and logging.
-    """
+    """Render the backend that reaches the successor with the client's TLS and HTTP version. The successor times out and logs."""
     clear = f"unix@/{_CLEARTEXT_SOCKET} send-proxy-v2 weight 0"
     secure = f"unix@/{_TLS_SOCKET} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
     return "\n".join(
@@ -346,10 +341,7 @@ def _forward_auth_frontend() -> str:
 
 
 def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
-    """Yield rules that determine the client's IP and scheme.
-
-    X-Forwarded-* headers count only from trusted proxies, for up to four hops.
-    """
+    """Yield rules that determine the client's IP and scheme. X-Forwarded-* counts only from trusted proxies, for up to four hops."""
     yield "  http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
     strip_rule = "  http-request del-header X-Forwarded- -m beg"
     if not plan.settings.trusted:
@@ -367,9 +359,7 @@ def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
 
 
 def _challenge_rules(plan: ProxyPlan) -> Iterator[str]:
-    """Yield rules that serve the cluster marker for `shoal doctor` and ACME HTTP-01 challenges (RFC 8555, 8.3), which can reach
-    any node.
-    """
+    """Yield rules that serve the `shoal doctor` cluster marker and ACME HTTP-01 challenges (RFC 8555, 8.3) on every node."""
     if plan.settings.mark:
         body = quoting.quote_word(plan.settings.mark)
         yield f"  http-request return status 200 content-type text/plain string {body} if {{ path {CLUSTER_PROBE_PATH} }}"

@@ -12,10 +12,7 @@ MapFiles = Mapping[str, bytes]
 
 
 async def apply_hot_update(processes: HAProxyProcesses, tables: MapFiles, new: Mapping[str, bytes]) -> None:
-    """Apply the map files `tables` and the `new` certificates, keyed by hostname.
-
-    Raises Unavailable if HAProxy rejects any change.
-
+    """Apply the map files and the new certificates, keyed by hostname. Raises Unavailable if HAProxy rejects any change.
     A certificate is added before its route and removed after it.
     """
     runtime = processes.runtime_api(processes.pid)
@@ -27,7 +24,7 @@ async def apply_hot_update(processes: HAProxyProcesses, tables: MapFiles, new: M
         elif pem != processes.read_file(file):
             await runtime.set_certificate(file, pem)
     if errors := await runtime.run_commands(map_update_commands(before, tables)):
-        raise Unavailable(f"HAProxy refuses new addresses: {errors[0]}")
+        raise Unavailable(f"HAProxy rejected the route update: {errors[0]}")
     for file in current.keys() - desired.keys():
         await runtime.remove_certificate(file)
     processes.write_files({**{certificate_path(name): pem for name, pem in new.items()}, **tables})

@@ -57,7 +57,7 @@ class LocalCA:
         return certificate_to_pem(self._issuer.certificate)
 
     def issue(self, name: str) -> bytes:
-        """Issue a certificate for the name and return it with its key, as PEM."""
+        """Return a new certificate and its key, as PEM."""
         return _create_leaf(name, self._issuer)
 
     def is_current(self, pem: bytes) -> bool:

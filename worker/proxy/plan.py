@@ -25,12 +25,10 @@ class ProxyInputs(msgspec.Struct, frozen=True, kw_only=True):
 
 class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """Holds everything needed to render the configuration.
-
     * `servers` lists the server slot names of each site (worker/proxy/slots.py).
     * `spare` holds the backends reserved for future routes.
     * `sources` are this host's source addresses for connections to tasks.
-    * `plain` and `secure` are the numbers of HTTP and TLS listening sockets.
-    * `logged` enables the access log.
+    * `http_sockets` and `tls_sockets` are the numbers of listening sockets.
     """
 
     sites: tuple[Site, ...]
@@ -80,6 +78,5 @@ def tls_hostnames(sites: tuple[Site, ...]) -> dict[str, WebRoute]:
 
 
 def is_localhost_only(sites: tuple[Site, ...]) -> bool:
-    """Return whether every hostname is `localhost` or one of its subdomains."""
     hosts = {host for site in sites for host in (site.address.host, *site.address.also)}
     return all(host == "localhost" or host.endswith(".localhost") for host in hosts)

@@ -97,7 +97,6 @@ class HAProxyProcesses:
         return HAProxyClient(self._directory / f"{pid}.sock")
 
     def read_file(self, name: str) -> bytes:
-        """Return a file from HAProxy's directory, or b"" if it does not exist."""
         with suppress(OSError):
             return (self._directory / name).read_bytes()
         return b""
@@ -115,10 +114,7 @@ class HAProxyProcesses:
                 path.write_bytes(data)
 
     async def start(self, descriptors: Mapping[str, int]) -> None:
-        """Start a process with the current files and drain the previous one.
-
-        On failure, raise Unavailable and leave the previous one active.
-        """
+        """Start a process with the current files and drain the previous one, which stays active if this raises Unavailable."""
         with ExitStack() as stack:
             listeners = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
             listeners |= {
@@ -154,17 +150,12 @@ class HAProxyProcesses:
                     await asyncio.sleep(_POLL_INTERVAL)
 
     def _switch_internal_sockets(self) -> None:
-        """Point the internal sockets at the new process, which then handles forward-auth requests and late requests from
-        draining processes.
-        """
+        """Point the internal sockets at the new process, for forward-auth requests and late requests from draining processes."""
         for path in INTERNAL_SOCKETS.values():
             (self._directory / CHROOT_DIR / f"{_PENDING_SOCKET}-{path}").rename(self._directory / CHROOT_DIR / path)
 
     def stop(self) -> None:
-        """Make the active process stop accepting and exit after its last connection.
-
-        Terminate the oldest draining ones above the limit.
-        """
+        """Drain the active process, and terminate the oldest draining ones above the limit."""
         if self.pid:
             self.draining.append(self.pid)
             _send_signal(self.pid, signal.SIGUSR1)
@@ -250,7 +241,7 @@ class _StartupOutput:
     async def first_alert(self) -> str:
         """Wait for the process to exit and return its first ALERT message."""
         lines = (await self._reader.read()).decode(errors="replace").splitlines()
-        return next((line.partition(" : ")[2] for line in lines if "[ALERT]" in line), "HAProxy does not start")
+        return next((line.partition(" : ")[2] for line in lines if "[ALERT]" in line), "HAProxy failed to start")
 
     def close(self) -> None:
         self._transport.close()

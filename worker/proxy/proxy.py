@@ -59,9 +59,8 @@ log = structlog.get_logger()
 
 class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the proxy's desired state.
-
-    `needs` is None until a manager has responded since the daemon started. `own` holds this host's addresses on the ingress
-    network.
+    `inputs` is None until a manager has responded since the daemon started. `source_addresses` are this host's addresses on the
+    ingress network.
     """
 
     sites: tuple[Site, ...] = ()
@@ -207,7 +206,7 @@ class WebProxy:
             if desired.needs is not None or not self.processes.pid:
                 self._tear_down()
         elif shutil.which(PROGRAM) is None:
-            self._set_error(f"{PROGRAM} is not installed: `shoald setup` does that")
+            self._set_error(f"{PROGRAM} is not installed: run `shoald setup` to install it")
         else:
             try:
                 self._sockets.open(self._describe_port_owner, near=is_localhost_only(desired.sites))
@@ -228,7 +227,7 @@ class WebProxy:
                     self.processes.read_file(RAW_ERRORS_FILE) or b"{}", type=dict[str, str]
                 )
             except (Unavailable, OSError) as error:
-                log.warning("the ports of web addresses are closed for a moment", error=str(error))
+                log.warning("failed to adopt the running HAProxy, restarting it", error=str(error))
                 self.processes.stop()
 
     def _tear_down(self) -> None:
@@ -260,10 +259,7 @@ class WebProxy:
             await self._send_commands([*slot_update_commands(removed, {})])
 
     async def _sync_routes(self, desired: DesiredProxyState, in_sync: bool) -> None:
-        """Apply routes and certificates, by hot update if possible.
-
-        `in_sync` is whether the active process has the current tasks and sockets.
-        """
+        """Apply routes and certificates, by hot update if possible. `in_sync`: the active process has the current tasks and sockets."""
         if desired.needs is None and self.processes.pid:
             return  # keep the existing configuration until a manager responds
         inputs = desired.needs or ProxyInputs()
@@ -290,7 +286,7 @@ class WebProxy:
         try:
             await apply_hot_update(self.processes, render_maps(plan), new)
         except Unavailable as error:
-            log.info("a new process has to lead to web addresses", error=str(error))
+            log.info("hot update failed, reloading HAProxy", error=str(error))
             return False
         return True
 
@@ -360,7 +356,9 @@ class WebProxy:
                     self.processes.write_files(before)  # restore the files of the process that keeps running
                     raise
                 rejected[route] = strip_error_location(error.message)
-                log.warning("raw lines of a web address are left out", address=route, error=rejected[route])
+                log.warning(
+                    "ignoring raw route configuration rejected by HAProxy", address=route, error=rejected[route]
+                )
             else:
                 break
         self.processes.write_files(
@@ -392,11 +390,11 @@ class WebProxy:
 
     def _describe_port_conflicts(self) -> Iterator[str]:
         return (
-            f"{self._describe_port_owner(port) or 'another program'} has port {port}"
+            f"port {port} is in use by {self._describe_port_owner(port) or 'another process'}"
             for port in sorted(self._sockets.conflicts)
         )
 
     def _set_error(self, error: str, *, aloud: bool = True) -> None:
         if aloud and error and error != self.error:
-            log.warning("web addresses do not lead to their services on this node", error=error)
+            log.warning("proxy cannot serve routes on this node", error=error)
         self.error = error

@@ -27,5 +27,4 @@ def encode_path(text: str) -> str:
 
 
 def sanitize_name(text: str) -> str:
-    """Replace the characters that are not allowed in HAProxy identifiers."""
     return _INVALID_NAME_CHARACTER.sub("_", text)

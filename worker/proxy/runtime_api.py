@@ -35,15 +35,14 @@ class HAProxyClient:
         return [line for line in output if line and not line.startswith(_SUCCESS_MESSAGES)]
 
     async def get_pid(self, limit: float | None = RESPONSE_TIMEOUT) -> int:
-        """Return HAProxy's PID. If `limit` is None, wait until it is ready to serve."""
+        """Return HAProxy's PID. If `timeout` is None, wait until it is ready to serve."""
         lines = (await self.request("show info", limit)).splitlines()
         info = dict(line.split(": ", 1) for line in lines if ": " in line)
         if "Pid" not in info:
-            raise Unavailable("HAProxy has ended")
+            raise Unavailable("HAProxy has exited")
         return int(info["Pid"])
 
     async def get_servers(self) -> ServerSlots:
-        """Return the current state of all server slots."""
         output = await self.request("show servers state")
         rows = [line.split() for line in output.splitlines() if line.count(" ") > 18 and not line.startswith("#")]
         return {(row[1], row[3]): _parse_server(row) for row in rows if "." in row[3]}
@@ -64,7 +63,7 @@ class HAProxyClient:
         await self.request(f"{create}set ssl cert {certificate} <<\n{pem.decode().strip()}\n")
         output = await self.request(f"commit ssl cert {certificate}{add_to_list}")
         if output.count("Success") <= bool(host):
-            raise Unavailable(f"HAProxy refuses {certificate}: {' '.join(output.split())}")
+            raise Unavailable(f"HAProxy rejected certificate {certificate}: {' '.join(output.split())}")
 
     async def remove_certificate(self, certificate: str) -> None:
         await self.request(f"del ssl crt-list {CRT_LIST_FILE} {certificate};del ssl cert {certificate}")
@@ -79,7 +78,7 @@ class HAProxyClient:
                 finally:
                     writer.close()
         except (OSError, TimeoutError) as error:
-            raise Unavailable(f"HAProxy does not answer: {str(error) or 'it takes too long'}") from None
+            raise Unavailable(f"HAProxy is not responding: {str(error) or 'timed out'}") from None
 
 
 def _batch_commands(commands: Iterable[str]) -> Iterator[str]:

@@ -20,16 +20,13 @@ TaskWeights = dict[tuple[str, str], dict[str, int]]  # by site and service: "10.
 class ServicePool(msgspec.Struct, frozen=True):
     """Represents one service on a route, with that service's route settings. `wakes` means that a request scales it up from zero."""
 
-    service: str  # service ID
+    service: str
     address: WebRoute
     wakes: bool = False
 
 
 class Site(msgspec.Struct, frozen=True):
-    """Represents one route (a host and path) and the services that share it.
-
-    The settings of the first of `pools` apply. `name` is the HAProxy backend's name.
-    """
+    """Represents one route (a host and path) as the HAProxy backend `name`. The settings of the first of `pools` apply."""
 
     name: str
     pools: tuple[ServicePool, ...]
@@ -44,10 +41,7 @@ class Site(msgspec.Struct, frozen=True):
 
 
 def build_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[Site, ...]:
-    """Group routes into sites.
-
-    Services share a route only if all of them set a weight; otherwise the first one without a weight gets it.
-    """
+    """Group routes into sites. Services share a route only if all set a weight; otherwise the first without one gets it."""
     pools: defaultdict[str, list[ServicePool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
         for route in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed

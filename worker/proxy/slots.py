@@ -12,7 +12,7 @@ MIN_SLOTS = 4  # per service and route
 
 
 class ServerSlot(msgspec.Struct, frozen=True):
-    """Represents one server slot. `place` is the task's "address:port", or "" if the slot is free."""
+    """Represents one server slot. `target` is the task's "address:port", or "" if the slot is free."""
 
     place: str = ""
     weight: int = 1
@@ -81,6 +81,5 @@ def slot_update_commands(before: Mapping[tuple[str, str], ServerSlot], after: Se
 
 
 def removed_route_slots(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> ServerSlots:
-    """Return the slots of routes that no longer exist."""
     remaining = {site for site, _ in after}
     return {key: server for key, server in before.items() if key[0] not in remaining}

@@ -21,10 +21,7 @@ _BACKLOG = 4096
 
 
 class ProxySockets:
-    """Holds the proxy's listening sockets.
-
-    `conflicts` holds the ports in use elsewhere. `generation` increases whenever the sockets change.
-    """
+    """Holds the listening sockets. `conflicts` lists the ports in use elsewhere, and `generation` increases on each change."""
 
     def __init__(self) -> None:
         self._listeners: dict[str, list[socket.socket]] = {kind: [] for kind in PROXY_PORTS}
@@ -32,9 +29,9 @@ class ProxySockets:
         self.generation = 0
 
     def open(self, published: Callable[[int], str], *, near: bool) -> None:
-        """Listen on loopback if `near` is set, or else on all addresses. Ports that are in use are retried on the next call.
-
-        A `published` port is skipped even if it could be bound, because the firewall forwards it elsewhere.
+        """Listen on loopback or on all addresses. Ports that are in use are retried on the next call.
+        A port for which `port_owner` names a publisher is skipped even if it could be bound, because the firewall forwards it
+        elsewhere.
         """
         addresses = _LOOPBACK_ADDRESSES if near else _WILDCARD_ADDRESSES
         self.conflicts = set()
@@ -60,10 +57,7 @@ class ProxySockets:
                     self.generation += 1
 
     def yield_port(self, port: int) -> bool:
-        """Shut down the port's sockets in every process, so that it can be bound immediately.
-
-        Return False unless they are loopback-only.
-        """
+        """Shut down the port's sockets in every process so that it can be bound. Return False unless they are loopback-only."""
         kind = next((kind for kind, number in PROXY_PORTS.items() if number == port), "")
         if not self._listeners.get(kind) or bound_address(self._listeners[kind][0]) not in _LOOPBACK_ADDRESSES:
             return False

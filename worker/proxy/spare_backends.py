@@ -27,10 +27,7 @@ def has_default_settings(route: WebRoute) -> bool:
 
 
 class BackendAllocator:
-    """Assigns backend names.
-
-    A route keeps its backend, and a spare is never reused, because draining processes still have its old tasks.
-    """
+    """Assigns backend names. A route keeps its backend, and spares are never reused: draining processes still have their tasks."""
 
     def __init__(self, known: Mapping[str, str]) -> None:
         """Start from `known`, the existing backend of each route. If it is empty, the first routes get backends named after them."""

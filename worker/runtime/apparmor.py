@@ -56,7 +56,6 @@ def is_supported() -> bool:
 
 
 def loaded_profiles() -> set[str]:
-    """Return the names of the profiles loaded in the kernel."""
     try:
         return {line.rpartition(" (")[0] for line in _PROFILES_FILE.read_text().splitlines()}
     except OSError:
@@ -73,9 +72,7 @@ async def ensure_profile_loaded(profile: str) -> None:
     ):
         return
     if profile != DEFAULT_PROFILE:
-        raise InvalidArgument(
-            f"the AppArmor profile {profile!r} is not loaded on this machine: load it by apparmor_parser"
-        )
+        raise InvalidArgument(f"AppArmor profile {profile!r} is not loaded on this host: load it with apparmor_parser")
     process = await asyncio.create_subprocess_exec(
         "apparmor_parser", "--replace", "--skip-cache",
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE,
@@ -83,7 +80,7 @@ async def ensure_profile_loaded(profile: str) -> None:
     _, stderr = await process.communicate(_profile_source().encode())
     if process.returncode:
         reason = stderr.decode(errors="replace").strip()
-        raise ShoalError(f"the AppArmor profile {DEFAULT_PROFILE!r} could not be loaded: {reason}")
+        raise ShoalError(f"failed to load AppArmor profile {DEFAULT_PROFILE!r}: {reason}")
     _loaded_by_this_process.add(profile)
 
 

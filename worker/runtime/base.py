@@ -42,8 +42,7 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
 class ExecSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Specifies an additional process in a running container.
 
-    `process` is an OCI process object (args, env, cwd, user, capabilities, …). `owner` is the host uid and gid that own its
-    streams.
+    `process` is an OCI process object (args, env, cwd, user, …). `owner` is the host uid and gid that own its streams.
     """
 
     id: str

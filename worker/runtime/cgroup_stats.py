@@ -151,7 +151,6 @@ def _blkio_v1(cgroup: Cgroup) -> dict[str, Any]:
 
 
 def _read_blkio_v1_entries(cgroup: Cgroup, files: Iterable[str]) -> list[dict[str, Any]]:
-    """Return the entries of the first non-empty file in `files`."""
     directory = cgroup.controller_dir("blkio")
     return next(
         (entries for file in files if (entries := _parse_blkio_entries(read_cgroup_file(directory / file)))), []

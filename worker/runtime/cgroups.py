@@ -34,7 +34,6 @@ class CgroupHierarchies:
 
 @cache
 def cgroup_hierarchies() -> CgroupHierarchies:
-    """Return the host's cgroup hierarchies, read once from /proc/self/mountinfo."""
     return parse_mountinfo(Path("/proc/self/mountinfo").read_text())
 
 
@@ -74,7 +73,6 @@ class Cgroup:
         self._path = path.lstrip("/")
 
     def controller_dir(self, controller: str) -> Path:
-        """Return the directory that holds the files of `controller`."""
         mount = self.hierarchies.v2 if self.hierarchies.version == 2 else self.hierarchies.v1.get(controller)
         return (mount or Path("/nonexistent")) / self._path
 

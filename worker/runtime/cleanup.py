@@ -33,9 +33,7 @@ async def clean_up_container(oci: OciRuntime, layout: BundleLayout, cgroup: Cgro
     try:
         await oci.delete(layout.id)
     except ShoalError as error:  # corrupt state, or a previous daemon's delete is still running
-        log.info(
-            "the OCI runtime cannot delete a container, the daemon removes it itself", id=layout.id, error=error.message
-        )
+        log.info("OCI runtime failed to delete container, removing it directly", id=layout.id, error=error.message)
     await _destroy_cgroup(layout, cgroup)
     await _wait_for_monitors(layout)
     oci.remove_state_dir(layout.id)
@@ -67,14 +65,13 @@ def _find_creator_pids(bundle: Path) -> list[int]:
 
 
 async def _destroy_cgroup(layout: BundleLayout, cgroup: Cgroup) -> None:
-    """Kill the processes left in the cgroup and remove it."""
     for _ in range(_MAX_KILL_ATTEMPTS):
         for pid in cgroup.pids():
             signal_process(pid, SIGKILL)
         if cgroup.remove():
             return
         await asyncio.sleep(_KILL_POLL_INTERVAL)
-    raise ShoalError(f"processes of container {layout.id} cannot be killed", ("container", layout.id))
+    raise ShoalError(f"failed to kill the processes of container {layout.id}", ("container", layout.id))
 
 
 async def _wait_for_monitors(layout: BundleLayout) -> None:
@@ -85,6 +82,5 @@ async def _wait_for_monitors(layout: BundleLayout) -> None:
 
 
 def signal_process(pid: int, signal: int) -> None:
-    """Signal a process, unless it has already exited."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal)

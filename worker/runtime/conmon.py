@@ -238,4 +238,4 @@ class ConmonRuntime:
         try:
             return self._bundles[id]
         except KeyError:
-            raise NotFound(f"the runtime knows no container {id}", ("container", id)) from None
+            raise NotFound(f"container {id} not found in the runtime", ("container", id)) from None

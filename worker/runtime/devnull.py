@@ -62,6 +62,4 @@ def restore_devnull_owner(device: Path = HOST_DEVNULL) -> None:
     if info.st_rdev == _NULL_DEVICE_NUMBER and (info.st_uid, info.st_gid) != (0, 0):
         os.chown(device, 0, 0)
         device.chmod(0o666)
-        _log.warning(
-            "the null device was a container's user's: it is root's again", device=str(device), user=info.st_uid
-        )
+        _log.warning("restored root ownership of the null device", device=str(device), user=info.st_uid)

@@ -25,7 +25,6 @@ _threads = ThreadPoolExecutor(2, "mount-namespaces")
 
 
 def is_workaround_needed() -> bool:
-    """Return whether the host has hybrid cgroups with a controller on v2."""
     try:
         return bool(_V2_CONTROLLERS_FILE.read_text().strip())
     except OSError:
@@ -46,7 +45,7 @@ async def hide_v2_controllers() -> AsyncIterator[list[str]]:
 def _close_namespace(namespace: Future[int]) -> None:
     """Close the namespace off the event loop: closing its last descriptor blocks until all its mounts are torn down."""
     if namespace.exception() is None:
-        run_in_daemon_thread(partial(os.close, namespace.result()), "end of a mount namespace")
+        run_in_daemon_thread(partial(os.close, namespace.result()), "close mount namespace")
 
 
 @cache

@@ -20,4 +20,4 @@ def find_init_binary() -> Path:
     for candidate in map(Path, _INIT_CANDIDATES):
         if candidate.exists():
             return candidate
-    raise Unavailable("no init for containers on this machine: install the package catatonit, or leave --init out")
+    raise Unavailable("no init binary found on this host: install the catatonit package, or omit --init")

@@ -32,7 +32,7 @@ class Inotify:
                 raise
             limit = kernel_limits.INOTIFY_INSTANCES
             raise Unavailable(
-                f"root's programs have all {limit.current_value} inotify instances that they may: {limit.remedy()}"
+                f"the limit of {limit.current_value} inotify instances for root has been reached: {limit.remedy()}"
             ) from None
         asyncio.get_running_loop().add_reader(self._fd, self._dispatch)
 
@@ -43,9 +43,7 @@ class Inotify:
             self._fd = -1
 
     def watch(self, path: Path, callback: Callback, *, writes: bool = True) -> Callback:
-        """Call `callback` when a file appears in `path` or, with `writes`, is modified.
-
-        Return a function that cancels the watch.
+        """Call `callback` when a file appears in `path` or, with `writes`, is modified. Return a function that cancels the watch.
 
         If `path` is a file, writes to that file are watched. Raises OSError.
         """

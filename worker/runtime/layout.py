@@ -203,7 +203,7 @@ class BundleLayout:
                 raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
             fd = os.open(self.control_fifo, os.O_WRONLY | os.O_NONBLOCK)
         except OSError as error:
-            raise Conflict(f"the process has ended ({error.strerror})") from None
+            raise Conflict(f"the process has exited ({error.strerror})") from None
         try:
             os.write(fd, command.encode())
         finally:

@@ -28,7 +28,6 @@ def is_compressed(fd: int) -> bool:
 
 
 def first_timestamp(fd: int) -> bytes:
-    """Return the timestamp of the first record in a plain or compressed log file."""
     if not is_compressed(fd):
         return os.pread(fd, _TIMESTAMP_LENGTH, 0)
     with os.fdopen(os.dup(fd), "rb") as file, gzip.open(file) as plain:
@@ -93,5 +92,5 @@ class LogCompressor:
                         return
             self._temp_path.unlink(missing_ok=True)
         except OSError as error:  # disk full or container removed: keep the plain file
-            log.warning("a rotated log stays uncompressed", file=str(self._temp_path.parent), error=str(error))
+            log.warning("failed to compress rotated log", file=str(self._temp_path.parent), error=str(error))
             self._temp_path.unlink(missing_ok=True)

@@ -90,7 +90,6 @@ class LogHandoff:
 
 
 def _check_lease_support(path: Path) -> None:
-    """Raise OSError if a lease cannot be taken on `path`."""
     fd = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o640)
     try:
         fcntl(fd, F_SETLEASE, F_RDLCK)
@@ -118,7 +117,6 @@ def link_atomically(file: Path, name: Path) -> None:
 
 
 def get_inode(path: Path) -> int | None:
-    """Return the inode number of `path`, or None if it does not exist."""
     try:
         return path.stat().st_ino
     except FileNotFoundError:

@@ -198,10 +198,7 @@ class _OpenLogFiles:
             return False
 
     def open(self, lines: int, since: int | None) -> None:
-        """Open the files and seek to the last `lines` lines.
-
-        If `lines` is -1, seek to shortly before `since`, or to the start if `since` is None.
-        """
+        """Open the files and seek to the last `lines` lines or, if that is -1, to shortly before `since` (None for the start)."""
         self._refresh()
         if lines < 0 and since is not None:
             self._seek_to_time(since)

@@ -39,9 +39,11 @@ class ConmonLauncher:
         """Locate conmon. Raises Unavailable if it cannot be run."""
         path = shutil.which(self._configured_binary)
         if path is None:
-            raise Unavailable(f"no {self._configured_binary!r} on this machine: install conmon or set --conmon")
+            raise Unavailable(f"{self._configured_binary!r} not found on this host: install conmon or set --conmon")
         if "conmon" not in await program_version(path):
-            raise Unavailable(f"{path} is no conmon: it does not answer --version; choose another by --conmon")
+            raise Unavailable(
+                f"{path} is not a working conmon binary (--version check failed): set a different path with --conmon"
+            )
         self._binary = path
 
     def build_argv(
@@ -137,7 +139,7 @@ class SyncPipe:
                 while b"\n" not in self._buffer:
                     await self._fill_buffer()
         except TimeoutError:
-            raise ShoalError(f"the container's monitor said nothing for {timeout} s") from None
+            raise ShoalError(f"conmon did not respond within {timeout}s") from None
         line, _, self._buffer = self._buffer.partition(b"\n")
         value: dict[str, Any] = json.loads(line)
         return value
@@ -146,7 +148,7 @@ class SyncPipe:
         await wait_readable(self._read_fd)
         data = os.read(self._read_fd, 8192)
         if not data:
-            raise ShoalError("the container's monitor ended without an answer")
+            raise ShoalError("conmon exited without responding")
         self._buffer += data
 
     def close_child_fd(self) -> None:

@@ -57,7 +57,7 @@ class OciRuntime:
         path = shutil.which(self._configured_program)
         if path is None:
             raise Unavailable(
-                f"no OCI runtime {self._configured_program!r} on this machine: install it or set --runtime"
+                f"OCI runtime {self._configured_program!r} not found on this host: install it or set --runtime"
             )
         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._program = Path(path)
@@ -67,7 +67,9 @@ class OciRuntime:
             self.close()
             self.version = await program_version(path)
         if not self.version:
-            raise Unavailable(f"{path} is no OCI runtime: it does not answer --version; choose another by --runtime")
+            raise Unavailable(
+                f"{path} is not a working OCI runtime (--version check failed): set a different one with --runtime"
+            )
         self.is_crun = self.version.startswith("crun")
         self._needs_hybrid_workaround = self.is_crun and hybrid_cgroups.is_workaround_needed()
 
@@ -105,7 +107,6 @@ class OciRuntime:
         return [f"--root={self.root}", *manager]
 
     async def run_unchecked(self, *args: str) -> ProcessResult:
-        """Run a subcommand and return its result, even if it fails."""
         return await run_process([str(self.binary), *self.global_args, *args])
 
     async def run_checked(self, *args: str) -> None:
@@ -123,12 +124,10 @@ class OciRuntime:
             await self.run_checked("start", id)
 
     def _start_via_fifo(self, id: str) -> bool:
-        """Do what `crun start` does without spawning it, saving a tenth of a container start.
+        """Do what `crun start` does without spawning it, saving a tenth of a start. Return False if no process is waiting.
 
-        Return False if no process is waiting.
-
-        The byte is written before the FIFO is unlinked, so a crash in between leaves the container half started instead of
-        blocked forever.
+        The byte is written before the FIFO is unlinked, so a crash in between leaves the container half started instead of blocked
+        forever.
         """
         fifo = self.root / id / "exec.fifo"
         try:

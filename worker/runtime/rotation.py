@@ -55,7 +55,6 @@ class LogRotator:
             log.start(self._inotify)
 
     def remove(self, id: str) -> None:
-        """Stop rotating a container's log. Idempotent."""
         if log := self._logs.pop(id, None):
             log.stop()
 
@@ -103,7 +102,7 @@ class _RotatingLog:
         try:
             step()
         except OSError as error:
-            log.warning("a full log is not kept", file=str(self._path), error=str(error))
+            log.warning("failed to rotate log, will retry", file=str(self._path), error=str(error))
             self._handoff.release_lease()
             self._retry_timer = asyncio.get_running_loop().call_later(
                 _RETRY_DELAY, self._run_or_retry, self._handoff.acquire_lease

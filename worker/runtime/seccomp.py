@@ -44,9 +44,9 @@ def parse_profile(text: str) -> dict[str, Any]:
     try:
         value = json.loads(text)
     except json.JSONDecodeError as error:
-        raise InvalidArgument(f"decoding the seccomp profile failed: {error}") from None
+        raise InvalidArgument(f"failed to decode seccomp profile: {error}") from None
     if not isinstance(value, dict) or not isinstance(value.get("defaultAction"), str):
-        raise InvalidArgument("invalid seccomp profile: an object with a defaultAction is needed")
+        raise InvalidArgument("invalid seccomp profile: must be a JSON object with a defaultAction")
     if unknown := sorted(set(value) - _PROFILE_FIELDS):
         raise InvalidArgument(f"invalid seccomp profile: unknown field {unknown[0]!r}")
     if value.get("archMap") and value.get("architectures"):
@@ -107,7 +107,7 @@ class _RuleMatcher:
 def _to_oci_rule(rule: Mapping[str, Any]) -> dict[str, Any]:
     names = rule.get("names") or ([rule["name"]] if rule.get("name") else [])
     if not names or "action" not in rule:
-        raise InvalidArgument("invalid seccomp profile: each rule needs names and an action")
+        raise InvalidArgument("invalid seccomp profile: each rule must have names and an action")
     result = {"names": list(names), "action": rule["action"]}
     return result | {field: rule[field] for field in ("args", "errnoRet") if rule.get(field) not in (None, [])}
 
@@ -124,7 +124,7 @@ def _arch_names(name: str) -> tuple[str, str]:
         return _ARCHITECTURES[name]
     except KeyError:
         raise InvalidArgument(
-            f"no seccomp profile for machine {name!r}: use --security-opt seccomp=unconfined"
+            f"seccomp is not supported on architecture {name!r}: use --security-opt seccomp=unconfined"
         ) from None
 
 

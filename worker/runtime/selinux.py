@@ -39,26 +39,23 @@ class SelinuxLabels(NamedTuple):
 
 
 def is_enabled(settings: Settings) -> bool:
-    """Return whether containers are labeled on this host."""
     return settings.selinux_enabled and is_supported()
 
 
 @cache
 def is_supported() -> bool:
-    """Return whether SELinux is active in the kernel."""
     return _ENFORCE_FILE.exists()
 
 
 def choose_labels(options: Mapping[str, str], taken: Collection[str]) -> SelinuxLabels:
-    """Choose labels for a new container.
+    """Choose labels for a new container. Raises ShoalError if the policy has no container types.
 
-    The keys of `options` are LABEL_FIELDS or "disable". `taken` holds the levels of other containers. Raises ShoalError if the
-    policy has no container types.
+    The keys of `options` are LABEL_FIELDS or "disable". `used_levels` holds the levels of other containers.
     """
     contexts = _container_contexts()
     if not {"process", "file"} <= contexts.keys():
         raise ShoalError(
-            f"the SELinux policy below {_POLICY_DIR} has no types for containers: install container-selinux, or leave --selinux-enabled out"
+            f"the SELinux policy in {_POLICY_DIR} defines no container types: install container-selinux, or omit --selinux-enabled"
         )
     level = options.get("level") or _unused_level(taken)
     files = _override_context(
@@ -120,7 +117,6 @@ def label_layer_image(image: Path) -> None:
 
 
 def copy_label(source: Path, fd: int) -> None:
-    """Give an open file the label of `source`."""
     if is_supported() and (label := _get_label(str(source))):
         os.setxattr(fd, _XATTR_NAME, label)
 
@@ -132,7 +128,7 @@ def relabel(path: str, label: str, *, shared: bool) -> None:
     """
     if os.path.realpath(path) in _PROTECTED_PATHS:
         raise InvalidArgument(
-            f"SELinux relabeling of {path} is not allowed: mount a folder below it, or leave z and Z out"
+            f"SELinux relabeling of {path} is not allowed: mount a subdirectory, or omit the z and Z options"
         )
     value = os.fsencode(_override_context(label, {}, _SHARED_LEVEL) if shared else label) + b"\0"
     _set_label(path, value)
@@ -148,7 +144,7 @@ def _set_label(path: str, value: bytes) -> None:
             os.setxattr(path, _XATTR_NAME, value, follow_symlinks=False)
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ENOTSUP):
-            raise InvalidArgument(f"{path} cannot get the label of the container's files: {error.strerror}") from None
+            raise InvalidArgument(f"failed to set SELinux label on {path}: {error.strerror}") from None
 
 
 def _get_label(path: str) -> bytes:

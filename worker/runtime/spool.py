@@ -49,7 +49,6 @@ class Spool:
         self._data_available.set()
 
     def write_eof(self) -> None:
-        """Mark the end of the output."""
         self._closed = True
         self._data_available.set()
 

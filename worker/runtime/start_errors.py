@@ -34,7 +34,7 @@ class StartFailed(InvalidArgument):
 def translate_start_error(message: str, prefix: str = CREATE_ERROR_PREFIX) -> ShoalError:
     """Return the error to raise for a runtime or monitor message about a process that could not be created."""
     logged = _LOGRUS_ERROR.findall(message)
-    text = (logged[-1].replace('\\"', '"') if logged else message).strip() or "the OCI runtime gave no reason"
+    text = (logged[-1].replace('\\"', '"') if logged else message).strip() or "unknown error"
     text = _RUNC_PREFIX.sub("", text)
     if match := _NOT_FOUND.search(text):
         name = match[1] or match[2]

@@ -36,7 +36,7 @@ class AttachSocket:
             await asyncio.get_running_loop().sock_connect(connection, f"/proc/self/fd/{dir_fd}/{path.name}")
         except OSError as error:
             connection.close()
-            raise Conflict(f"cannot attach: the process has ended ({error.strerror})") from None
+            raise Conflict(f"cannot attach: the process has exited ({error.strerror})") from None
         except BaseException:
             connection.close()
             raise
@@ -46,7 +46,6 @@ class AttachSocket:
         return cls(connection)
 
     async def read(self) -> tuple[int, bytes] | None:
-        """Return (stream, data), with 1 for stdout and 2 for stderr, or None at EOF."""
         loop = asyncio.get_running_loop()
         while True:
             try:

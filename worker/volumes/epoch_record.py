@@ -12,7 +12,7 @@ TRANSITION_DIR = "volume"  # a volume's directory next to its replica, during pr
 
 
 class VolumeHandover(msgspec.Struct, frozen=True):
-    """Records that node `to` received all data as of time `at`, and is to become the primary of epoch `number`."""
+    """Records that node `to` received all data as of time `at`, and is to become the primary of `epoch`."""
 
     to: str
     number: int
@@ -20,10 +20,8 @@ class VolumeHandover(msgspec.Struct, frozen=True):
 
 
 class EpochRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """Holds the epoch (`number`) of a volume's data.
-
-    `former` is the original name of a volume that was set aside. `given` records a completed handover until the volume is used
-    again.
+    """Holds the epoch of a volume's data.
+    `original_name` is set if the volume was set aside. `handover` records a completed handover until the volume is used again.
     """
 
     number: int

@@ -96,7 +96,8 @@ class LocalVolumes:
                 volume = await self._create(name, requested, labels)
         if requested and requested != (volume.options or {}):
             raise Conflict(
-                f"a volume named {name} already exists with other options: choose a different name", ("volume", name)
+                f"a volume named {name} already exists with different options: choose a different name",
+                ("volume", name),
             )
         return volume
 
@@ -128,7 +129,6 @@ class LocalVolumes:
     """Returns the epoch for a new volume of this name, or 0 if this node is not its primary."""
 
     def epoch_records(self) -> Mapping[str, EpochRecord]:
-        """Return the epoch records by volume name, for the volumes that have one."""
         return self._epoch_records
 
     def epochs(self) -> Mapping[str, int]:
@@ -136,7 +136,6 @@ class LocalVolumes:
         return {name: record.number for name, record in self._epoch_records.items() if not record.former}
 
     def record_epoch(self, name: str, epoch: int, handover: VolumeHandover | None = None) -> None:
-        """Record the epoch to which the volume's data belongs."""
         record = EpochRecord(number=epoch, given=handover)
         if self._epoch_records.get(name) != record:
             self._write_epoch_record(name, record)
@@ -196,7 +195,7 @@ class LocalVolumes:
 
     def _require_name_free(self, name: str) -> None:
         if name in self._volumes:
-            raise Conflict(f"a volume named {name} already exists, and nothing is written over it", ("volume", name))
+            raise Conflict(f"a volume named {name} already exists and will not be overwritten", ("volume", name))
 
     async def _create(
         self, name: str, options: dict[str, str], labels: dict[str, str], content: Path | None = None
@@ -305,10 +304,7 @@ class LocalVolumes:
         await remove_tree(directory)
 
     async def populate(self, name: str, source: Path, subpath: str = "") -> None:
-        """The caller must have resolved all symlinks in `source` inside the image.
-
-        A bind-mounted host directory keeps its owner and mode.
-        """
+        """The caller must have resolved all symlinks in `source`. A bind-mounted host directory keeps its owner and mode."""
         options = self.get(name).options or {}
         is_bind = {"bind", "rbind"} & set(options.get("o", "").split(","))
         with _open_subdirectory(self._data_dir(name), subpath) as target:

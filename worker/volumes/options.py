@@ -21,7 +21,7 @@ def validate_volume_options(options: Mapping[str, str]) -> dict[str, str]:
     """Return a validated copy of the options. Raises InvalidArgument, with Docker's messages, for unknown or incomplete ones."""
     if "size" in options:
         raise Unsupported(
-            "the volume option 'size' needs project quotas, which are not supported: use type=tmpfs with o=size=…"
+            "volume option 'size' requires project quotas, which are not supported: use type=tmpfs with o=size=…"
         )
     for name, value in options.items():
         if name not in _REQUIRED_WITH:
@@ -30,7 +30,7 @@ def validate_volume_options(options: Mapping[str, str]) -> dict[str, str]:
             if not options.get(other):
                 raise InvalidArgument(f'missing required option: "{other}"')
         if "\0" in value:
-            raise InvalidArgument(f"the volume option {name!r} contains a zero byte")
+            raise InvalidArgument(f"volume option {name!r} must not contain a NUL byte")
     if options and not _FS_TYPE_PATTERN.fullmatch(options["type"]):
         raise InvalidArgument(f"invalid volume type {options['type']!r}")
     return dict(options)
@@ -74,5 +74,5 @@ async def mount_volume(options: Mapping[str, str], target: Path) -> None:
         process = await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=DEVNULL, stderr=PIPE)
         _, stderr = await process.communicate()
     if process.returncode:
-        reason = stderr.decode(errors="replace").partition("\n")[0] or f"mount ended with {process.returncode}"
+        reason = stderr.decode(errors="replace").partition("\n")[0] or f"mount exited with status {process.returncode}"
         raise ShoalError(f"failed to mount local volume: {reason}")

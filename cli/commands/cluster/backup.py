@@ -23,7 +23,7 @@ PASSPHRASE_OPTION = grammar.option(
     "--passphrase-file",
     default="",
     metavar="FILE",
-    help="File whose first line is the passphrase. Without it, the command asks",
+    help="Read the passphrase from the first line of a file instead of prompting",
 )
 
 
@@ -38,18 +38,20 @@ PASSPHRASE_OPTION = grammar.option(
 @grammar.option(
     "--unsealed",
     is_flag=True,
-    help="Write the backup without a passphrase: everybody who can read it has all secrets",
+    help="Do not encrypt the backup, which leaves all secrets readable",
 )
 @grammar.argument("file", metavar="FILE")
 @grammar.pass_session
 def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) -> None:
-    """The file has all services, networks, secrets, configs and nodes at one moment, and the cluster's keys. It is as secret as a
-    manager's disk."""
+    """The backup is a consistent snapshot of all services, networks, secrets, configs and nodes, plus the cluster's keys.
+
+    Protect it as you would a manager's disk.
+    """
     path = Path(file)
     if path.is_dir() or not path.parent.is_dir():
-        raise CliError(f"invalid path {file!r}: the name of a file in an existing folder is needed")
+        raise CliError(f"invalid path {file!r}: must be a file in an existing directory")
     if unsealed and passphrase_file:
-        raise grammar.UsageError("--unsealed and --passphrase-file exclude each other")
+        raise grammar.UsageError("--unsealed and --passphrase-file are mutually exclusive")
     passphrase = b"" if unsealed else read_passphrases(passphrase_file, confirm=True)[0]
     data = _download_backup(session.client)
     try:
@@ -61,10 +63,10 @@ def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) ->
         raise CliError(f"cannot write {file}: {error.strerror or error}") from None
     if unsealed:
         grammar.echo(
-            f"WARNING! {file} is not sealed: everybody who can read it has the cluster's keys and secrets.",
+            f"WARNING! {file} is not encrypted and contains the cluster's keys and secrets.",
             err=True,
         )
-    print(f"{file} has the state of cluster {header.cluster_id} at {header.made}.")
+    print(f"Backed up cluster {header.cluster_id} to {file} (state as of {header.made}).")
 
 
 @command(
@@ -72,28 +74,29 @@ def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) ->
     examples=["shoal cluster restore cluster.backup", "shoal cluster restore --advertise-addr 10.0.0.1 cluster.backup"],
 )
 @PASSPHRASE_OPTION
-@grammar.option(
-    "--listen-addr", default="", help="Where the manager listens, ADDRESS or ADDRESS:PORT (default 0.0.0.0:2377)"
-)
+@grammar.option("--listen-addr", default="", help="Listen address, as ADDRESS[:PORT] (default 0.0.0.0:2377)")
 @grammar.option(
     "--advertise-addr",
     default="",
-    help="Address at which other nodes reach it; preferably one at which a manager was before",
+    help="Address advertised to other nodes, preferably that of a former manager",
 )
-@grammar.option("--data-path-addr", default="", help="Address or interface for the traffic between containers")
+@grammar.option("--data-path-addr", default="", help="Address or interface to use for data path traffic")
 @grammar.argument("file", metavar="FILE")
 @grammar.pass_session
 def restore(
     session: Session, file: str, passphrase_file: str, listen_addr: str, advertise_addr: str, data_path_addr: str
 ) -> None:
-    """This node becomes the cluster's only manager. Stop all former managers first. One that comes back later becomes a worker."""
+    """This node becomes the cluster's only manager.
+
+    Stop all former managers first. A former manager that reconnects later becomes a worker.
+    """
     header, data = read_backup(file, passphrase_file)
     query = {"listen": listen_addr, "advertise": advertise_addr, "dataPath": data_path_addr}
     with session.client.stream(
         "POST", RESTORE_PATH, query=query, body=data, kind="application/octet-stream"
     ) as response:
         node = response.json()
-    print(f"Cluster {header.cluster_id} has its state of {header.made} again. Node {node} is its only manager.")
+    print(f"Restored cluster {header.cluster_id} to its state as of {header.made}. Node {node} is its only manager.")
 
 
 def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, bytes]:
@@ -116,7 +119,7 @@ def _prompt_passphrase(confirm: bool) -> str:
     import click
 
     try:
-        return str(click.prompt("Passphrase of the backup", hide_input=True, confirmation_prompt=confirm, err=True))
+        return str(click.prompt("Backup passphrase", hide_input=True, confirmation_prompt=confirm, err=True))
     except click.Abort:
         raise KeyboardInterrupt from None
 
@@ -131,7 +134,7 @@ def read_passphrases(file: str, *, confirm: bool = False) -> list[bytes]:
         with open_input(file, "the passphrase") as stream:
             candidates = _passphrase_candidates(stream.read())
     elif not sys.stdin.isatty():
-        raise CliError("a passphrase is needed: give a file with it by --passphrase-file")
+        raise CliError("a passphrase is required: pass --passphrase-file FILE")
     else:
         candidates = [os.fsencode(_prompt_passphrase(confirm))]
     if not candidates[0]:

@@ -10,19 +10,21 @@ from cli.session import Session
 from cli.show.prompt import confirm
 
 FORGET_PATH = "/shoal/v1/cluster/forget"
-_WARNING = (
-    "This forgets all revisions of stacks, the repositories that they follow, and on which nodes volumes are at home."
-)
+_WARNING = "This will remove all stack revisions, all git repository settings of stacks, and the primary node assignments of volumes."
 
 
 @command(usage="", examples=["shoal cluster forget"])
 @force_option
 @grammar.pass_session
 def forget(session: Session, force: bool) -> None:
-    """Managers of an older version stop if they meet kinds of objects that they do not know. This removes those that the cluster can do
-    without, and names the others. Services, tasks and volumes stay as they are."""
+    """Managers of an older version exit when they find an unknown kind of object.
+
+    This command removes the objects that the cluster can run without and lists the rest. Services, tasks and volumes are not affected.
+    """
     confirm(force, _WARNING)
     response = session.client.post(FORGET_PATH)
-    print(f"Forgotten: {escape_controls(response['Forgotten'] or 'nothing')}.")
+    print(f"Removed: {escape_controls(response['Forgotten'] or 'nothing')}.")
     if response["Left"]:
-        print(f"Left: {escape_controls(response['Left'])}. Remove them, too, if the older version does not know them.")
+        print(
+            f"Remaining: {escape_controls(response['Left'])}. Remove these too if the older version does not support them."
+        )

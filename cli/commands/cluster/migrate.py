@@ -25,10 +25,10 @@ MIGRATION_TIMEOUT = 60.0  # seconds for this node's manager to switch stores
     "store",
     required=True,
     metavar="STORE",
-    help="raft, or etcd://HOST:PORT; separate several members by commas",
+    help="Destination store: raft or etcd://HOST:PORT[,HOST:PORT...]",
 )
-@grammar.option("--prefix", default="", help="Prefix of the keys in etcd (default: the daemon's --store-prefix)")
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait until this node's manager has changed over")
+@grammar.option("--prefix", default="", help="Key prefix in etcd (default: the daemon's --store-prefix)")
+@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for this node's manager to switch stores")
 @grammar.pass_session
 def migrate(session: Session, store: str, prefix: str, detach: bool) -> None:
     location = session.client.post(MIGRATE_PATH, {"store": store, "prefix": prefix})
@@ -48,11 +48,11 @@ def _wait_for_migration(session: Session, generation: int) -> None:
             pass
         time.sleep(POLL_INTERVAL)
     raise CliError(
-        "The cluster's state is moving, but this node's manager has not changed over yet: see the daemon's log."
+        "The migration has started, but this node's manager has not switched stores yet: check the daemon log."
     )
 
 
 def _describe_store(location: dict[str, str]) -> str:
     if location["store"] == "raft":
-        return "The cluster's state is in its managers now."
-    return f"The cluster's state is in {location['store']} now, below {location['prefix']}."
+        return "The cluster state is now stored on the managers (Raft)."
+    return f"The cluster state is now stored in {location['store']} under {location['prefix']}."

@@ -61,17 +61,19 @@ _COLUMNS: Columns = {
 @no_trunc_option
 @grammar.argument("file", metavar="FILE")
 def verify(file: str, passphrase_file: str, form: str, no_trunc: bool) -> None:
-    """Needs no daemon and changes nothing. Everything in the file is read as `shoal cluster restore` does. The exit code is 0 if the
-    backup can be restored by this version, and 1 if it cannot."""
+    """Reads the whole file as `shoal cluster restore` would, without contacting a daemon or changing anything.
+
+    Exits with 0 if this version can restore the backup, and with 1 otherwise.
+    """
     header, data = read_backup(file, passphrase_file)
     try:
         summaries = summarize_backup(cluster_backup.unpack_backup(data))
     except ShoalError as error:
         raise CliError(f"{file}: {error.message}") from None
     if not form:
-        sealed = "sealed" if header.sealing else "not sealed: everybody who can read it has all secrets"
+        sealed = "encrypted" if header.sealing else "not encrypted, so all secrets are readable"
         print(
-            f"{escape_controls(file)} is good. It has the state of cluster {header.cluster_id} at {header.made}, {sealed}.\n"
+            f"{escape_controls(file)} is a valid backup of cluster {header.cluster_id} as of {header.made} ({sealed}).\n"
         )
     print_list(summaries, _COLUMNS, [*_COLUMNS], form=form, trunc=not no_trunc)
 
@@ -84,9 +86,9 @@ def summarize_backup(content: cluster_backup.BackupContent) -> list[KindSummary]
             for kind, raw in msgspec.msgpack.decode(content.state, type=cluster_backup.SnapshotOutline).objects
         ]
     except msgspec.DecodeError as error:
-        raise ShoalError(f"the backup holds no state that this version can read: {error}") from None
+        raise ShoalError(f"this version cannot read the state in the backup: {error}") from None
     if not any(isinstance(obj, model.Cluster) for obj in objects):
-        raise ShoalError("the backup holds no cluster")
+        raise ShoalError("the backup contains no cluster")
     return [
         summary
         for kind, label in _KIND_LABELS.items()
@@ -97,7 +99,7 @@ def summarize_backup(content: cluster_backup.BackupContent) -> list[KindSummary]
 def _decode_object(kind: str, raw: msgspec.Raw) -> Any:
     model_type = _MODEL_TYPES.get(kind)
     if model_type is None:
-        raise ShoalError(f"the backup has objects of kind {kind}, which this version does not know: use a newer Shoal")
+        raise ShoalError(f"the backup contains objects of unknown kind {kind}: use a newer version of Shoal")
     return msgspec.msgpack.decode(raw, type=model_type)
 
 

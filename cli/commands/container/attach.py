@@ -15,8 +15,8 @@ from cli.terminal.tty import check_terminal
 
 
 @command(usage="CONTAINER|SERVICE", examples=["shoal attach web"])
-@grammar.option("--detach-keys", default="", help=f"Keys that detach the terminal (default {DEFAULT_DETACH_KEYS})")
-@grammar.option("--no-stdin", is_flag=True, help="Do not attach the input")
+@grammar.option("--detach-keys", default="", help=f"Key sequence for detaching (default {DEFAULT_DETACH_KEYS})")
+@grammar.option("--no-stdin", is_flag=True, help="Do not attach STDIN")
 @grammar.option("--sig-proxy", is_flag=True, default=True, help="Forward signals to the container (default true)")
 @name_argument("CONTAINER|SERVICE")
 @grammar.pass_session

@@ -10,9 +10,9 @@ from common.notation.references import split_reference
 
 
 @command(usage="CONTAINER [REPOSITORY[:TAG]]", examples=["shoal commit -m 'with curl' web web:curl"])
-@grammar.option("-a", "--author", default="", help="Author, as 'Ann Smith <ann@example.com>'")
+@grammar.option("-a", "--author", default="", help="Author (e.g. 'Ann Smith <ann@example.com>')")
 @grammar.option("-c", "--change", "changes", multiple=True, help="Dockerfile instruction to apply to the image")
-@grammar.option("-m", "--message", default="", help="Comment of the new layer")
+@grammar.option("-m", "--message", default="", help="Commit message")
 @grammar.option(
     "-p", "--pause", is_flag=True, default=True, help="Pause the container during the commit (default true)"
 )

@@ -28,13 +28,13 @@ from cli.show.files import open_input, read_chunks, save_stream
         "tar c site | shoal cp - web:/srv",
     ],
 )
-@grammar.option("-a", "--archive", is_flag=True, help="Keep user and group ids")
+@grammar.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs")
 @grammar.option("-L", "--follow-link", is_flag=True, help="Follow symbolic links in the source")
 @name_argument("SOURCE", "source")
 @name_argument("TARGET", "target")
 @grammar.pass_session
 def cp(session: Session, archive: bool, follow_link: bool, source: str, target: str) -> None:
-    """`-` stands for a tar archive on standard input or output."""
+    """Use `-` to read a tar archive from STDIN or write one to STDOUT."""
     src, dest = parse_copy_path(source), parse_copy_path(target)
     if src.container and dest.container:
         raise CliError("copying between containers is not supported: copy to this machine first")
@@ -69,12 +69,12 @@ def _copy_to_container(client: Client, src: CopyPath, dest: CopyPath, *, owners:
     dest, dest_kind = resolve_container_target(client, dest)
     if src.is_stream:
         if not dest_kind.folder:
-            raise CliError(f"the target {dest.container}:{dest.path} must be a folder for an archive")
+            raise CliError(f"destination {dest.container}:{dest.path} must be a directory when copying from STDIN")
         with open_input("-", "an archive") as file:
             upload_archive(client, dest.container, dest.path, read_chunks(file), owners=owners)
         return
     if not os.path.lexists(src.path):
-        raise CliError(f"no such file or folder: {src.path}")
+        raise CliError(f"no such file or directory: {src.path}")
     source = os.path.realpath(src.path) if follow or is_contents_only(src.path) else src.path.rstrip("/") or "/"
     is_dir = os.path.isdir(source) and not os.path.islink(source)
     target = resolve_destination(src.path, is_dir, dest.path, dest_kind)

@@ -15,6 +15,6 @@ _CHANGE_LETTERS = {0: "C", 1: "A", 2: "D"}
 @name_argument("CONTAINER")
 @grammar.pass_session
 def diff(session: Session, name: str) -> None:
-    """Each line begins with A (added), C (changed) or D (deleted)."""
+    """Each line starts with A (added), C (changed) or D (deleted)."""
     for change in session.client.get(object_path("containers", name, "changes")) or []:
         print(_CHANGE_LETTERS[change["Kind"]], change["Path"])

@@ -27,19 +27,19 @@ if TYPE_CHECKING:
     examples=["shoal exec -it web sh", "shoal exec shop_web env", "shoal exec -u root -e DEBUG=1 web reload"],
 )
 @grammar.option("-d", "--detach", is_flag=True, help="Run the command in the background")
-@grammar.option("--detach-keys", default="", help="Keys that detach the terminal")
-@grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Environment variable")
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="File of environment variables")
+@grammar.option("--detach-keys", default="", help="Key sequence for detaching")
+@grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable")
+@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
 @grammar.option("-i", "--interactive", is_flag=True, help="Keep standard input open")
-@field_flag("Privileged", "--privileged", help="Give extended rights on the machine")
-@grammar.option("-t", "--tty", is_flag=True, help="Allocate a terminal")
+@field_flag("Privileged", "--privileged", help="Give extended privileges to the command")
+@grammar.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY")
 @field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
 @field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container")
 @name_argument("CONTAINER|SERVICE", "container")
 @trailing_args()
 @grammar.pass_session
 def execute(session: Session, /, **_: object) -> None:
-    """The exit code is that of the command."""
+    """Exits with the command's exit code."""
     ctx = grammar.current_invocation()
     params = ctx.params
     request = exec_body(ctx)

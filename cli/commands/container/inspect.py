@@ -12,7 +12,7 @@ from cli.show.objects import print_objects
 
 @command(usage="CONTAINER [CONTAINER...]", examples=["shoal container inspect -f '{{.State.Status}}' web"])
 @format_option
-@grammar.option("-s", "--size", "sizes", is_flag=True, help="Show sizes")
+@grammar.option("-s", "--size", "sizes", is_flag=True, help="Show total file sizes")
 @names_argument("CONTAINER")
 @grammar.pass_session
 def inspect(session: Session, form: str, sizes: bool, names: tuple[str, ...]) -> None:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _signal_option = grammar.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")
 _timeout_option = grammar.option(
-    "-t", "--timeout", "--time", type=int, help="Seconds to wait before killing; -1 waits for ever"
+    "-t", "--timeout", "--time", type=int, help="Seconds to wait before killing the container (-1 to wait indefinitely)"
 )
 
 
@@ -48,22 +48,24 @@ def _for_each_target(
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
 def stop(session: Session, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
-    """A service has no tasks until it is started, updated or deployed again. In place of a task that is stopped its service starts another
-    one, if its restart policy says so."""
+    """A stopped service has no tasks until it is started, updated or redeployed.
+
+    If you stop a single task, its service replaces it according to the restart policy.
+    """
     client = session.client
 
     def stop_services(services: list[Service]) -> None:
         from cli.names.actions import stop_in_order
 
         if signal:
-            raise CliError("--signal is for containers: a service has a stop signal of its own")
+            raise CliError("--signal applies only to containers: a service uses its configured stop signal")
         stop_in_order(client, services, timeout)
 
     def stop_container(name: str) -> None:
         service = _service_of_task(client, name) if name.rpartition(".")[2].isdigit() else ""
         client.post(object_path("containers", name, "stop"), t=timeout, signal=signal)
         if service:
-            hint = f"{service} may start another task instead: `shoal stop {service}` stops the service"
+            hint = f"service {service} may replace this task: run `shoal stop {service}` to stop the service"
             grammar.echo(hint, err=True)
 
     _for_each_target(client, names, stop_container, stop_services)
@@ -80,7 +82,7 @@ def _service_of_task(client: Client, name: str) -> str:
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
 def restart(session: Session, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
-    """A service's tasks follow one another, each once the one before is healthy. They keep their containers, and the files in them."""
+    """A service's tasks are restarted one at a time, each after the previous one is healthy. They keep their containers and files."""
     client = session.client
 
     def restart_services(services: list[Service]) -> None:
@@ -88,11 +90,10 @@ def restart(session: Session, signal: str | None, timeout: int | None, names: tu
 
         restart_in_order(client, services, timeout, signal)
 
-    path = "restart"
     _for_each_target(
         client,
         names,
-        lambda n: client.post(object_path("containers", n, path), t=timeout, signal=signal),
+        lambda n: client.post(object_path("containers", n, "restart"), t=timeout, signal=signal),
         restart_services,
     )
 
@@ -130,7 +131,6 @@ def unpause(session: Session, names: tuple[str, ...]) -> None:
 
 
 def _post_to_containers(client: Client, names: tuple[str, ...], action: str) -> None:
-    """POST `action` to every container that the names resolve to."""
 
     def post_action(container: str) -> None:
         client.post(object_path("containers", container, action))
@@ -149,7 +149,7 @@ def _post_to_containers(client: Client, names: tuple[str, ...], action: str) -> 
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
 def wait(session: Session, names: tuple[str, ...]) -> None:
-    """Of a service, one exit code for each task, also where it has ended before."""
+    """For a service, prints one exit code per task, including tasks that have already exited."""
     client = session.client
 
     def wait_for_services(services: list[Service]) -> None:
@@ -176,7 +176,7 @@ def rename(session: Session, name: str, new_name: str) -> None:
 @grammar.option(
     "-f", "--force", is_flag=True, help="Kill running containers first; do not fail if a container does not exist"
 )
-@grammar.option("-v", "--volumes", is_flag=True, help="Remove their anonymous volumes too")
+@grammar.option("-v", "--volumes", is_flag=True, help="Remove the containers' anonymous volumes")
 @names_argument("CONTAINER")
 @grammar.pass_session
 def rm(session: Session, force: bool, volumes: bool, names: tuple[str, ...]) -> None:
@@ -186,9 +186,11 @@ def rm(session: Session, force: bool, volumes: bool, names: tuple[str, ...]) -> 
         def reject_service(match: ServiceMatch) -> None:
             full_name = match.stack or match.services[0]["Spec"]["Name"]
             hint = (
-                f"a stack: `shoal down -p {full_name}`" if match.stack else f"a service: `shoal service rm {full_name}`"
+                f"a stack: run `shoal down -p {full_name}`"
+                if match.stack
+                else f"a service: run `shoal service rm {full_name}`"
             )
-            raise ApiError(404, f"No such container: {name}. {name} is {hint} removes it")
+            raise ApiError(404, f"No such container: {name}. {name} is {hint} to remove it")
 
         resolve_name(
             client,

@@ -20,14 +20,16 @@ if TYPE_CHECKING:
     usage="CONTAINER|SERVICE|STACK",
     examples=["shoal logs -f --tail 100 web", "shoal logs --since 10m shop_web", "shoal logs -f shop"],
 )
-@grammar.option("--details", is_flag=True, help="Show additional details of the log driver")
-@grammar.option("-f", "--follow", is_flag=True, help="Follow the log")
+@grammar.option("--details", is_flag=True, help="Show extra details provided by the log driver")
+@grammar.option("-f", "--follow", is_flag=True, help="Follow log output")
 @grammar.option(
-    "--since", type=TIMESTAMP, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)"
+    "--since",
+    type=TIMESTAMP,
+    help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m)",
 )
-@grammar.option("-n", "--tail", default="all", help="Number of lines from the end")
+@grammar.option("-n", "--tail", default="all", help="Number of lines to show from the end of the logs")
 @grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
-@grammar.option("--until", type=TIMESTAMP, help="End of the time range")
+@grammar.option("--until", type=TIMESTAMP, help="Show logs before a timestamp or a relative time")
 @name_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
 def logs(

@@ -37,15 +37,15 @@ DEFAULT_COLUMNS = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "N
         "shoal ps --format 'table {{.Names}}\\t{{.Status}}'",
     ],
 )
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Also show containers that do not run")
-@grammar.option("--cluster", is_flag=True, help="Show the containers of services on all nodes")
+@grammar.option("-a", "--all", "everything", is_flag=True, help="Show all containers (default shows just running)")
+@grammar.option("--cluster", is_flag=True, help="Show service containers on all nodes")
 @filter_option("status=running, name=web, label=tier=front, health=healthy")
 @list_format_option
 @grammar.option("-n", "--last", type=int, default=-1, help="Show the newest N containers, in any state")
 @grammar.option("-l", "--latest", is_flag=True, help="Show the newest container, in any state")
 @no_trunc_option
 @quiet_option
-@grammar.option("-s", "--size", "sizes", is_flag=True, help="Show sizes")
+@grammar.option("-s", "--size", "sizes", is_flag=True, help="Show total file sizes")
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
 def ls(
@@ -135,7 +135,6 @@ def container_list_columns(trunc: bool, *, digests: bool = True) -> Columns:
 
 
 def format_local_time(timestamp: float) -> str:
-    """Format a UNIX timestamp as local date, time and zone."""
     from datetime import datetime
 
     return (

@@ -25,15 +25,17 @@ if TYPE_CHECKING:
         "shoal run --rm -v ./data:/data -e MODE=fast worker:1.2 import /data/in.csv",
     ],
 )
-@grammar.option("-d", "--detach", is_flag=True, help="Run the container in the background and print its id")
-@grammar.option("--detach-keys", default="", help=f"Keys that detach the terminal (default {DEFAULT_DETACH_KEYS})")
+@grammar.option("-d", "--detach", is_flag=True, help="Run the container in the background and print its ID")
+@grammar.option("--detach-keys", default="", help=f"Key sequence for detaching (default {DEFAULT_DETACH_KEYS})")
 @grammar.option("--sig-proxy", is_flag=True, default=True, help="Forward signals to the container (default true)")
 @create_options
 @grammar.argument("image", metavar="IMAGE")
 @trailing_args()
 @grammar.pass_session
 def run(session: Session, /, **_: object) -> None:
-    """The exit code is that of the command; 125 if the daemon failed, 126 if the command cannot be executed, 127 if it does not exist."""
+    """Exits with the command's exit code, or with 125 if the daemon fails, 126 if the command cannot be executed, and 127 if it is
+    not found.
+    """
     ctx = grammar.current_invocation()
     request = create_body(ctx)
     _check_terminal_options(ctx.params, request)

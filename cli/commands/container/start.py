@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 @command(
     usage="CONTAINER|SERVICE|STACK...", examples=["shoal start web db", "shoal start shop_web", "shoal start -ai shell"]
 )
-@grammar.option("-a", "--attach", is_flag=True, help="Attach the output, and forward signals")
-@grammar.option("--detach-keys", default="", help="Keys that detach the terminal")
-@grammar.option("-i", "--interactive", is_flag=True, help="Attach the input")
+@grammar.option("-a", "--attach", is_flag=True, help="Attach STDOUT and STDERR, and forward signals")
+@grammar.option("--detach-keys", default="", help="Key sequence for detaching")
+@grammar.option("-i", "--interactive", is_flag=True, help="Attach STDIN")
 @names_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
 def start(session: Session, attach: bool, detach_keys: str, interactive: bool, names: tuple[str, ...]) -> None:

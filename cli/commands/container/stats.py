@@ -34,14 +34,14 @@ _CLEAR_SCREEN = "\033[H\033[2J"
         "shoal stats --since 24h shop_web",
     ],
 )
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Also show containers that do not run")
-@grammar.option("--cluster", is_flag=True, help="Show the containers of services on all nodes")
+@grammar.option("-a", "--all", "everything", is_flag=True, help="Show all containers (default shows just running)")
+@grammar.option("--cluster", is_flag=True, help="Show service containers on all nodes")
 @list_format_option
 @grammar.option("--no-stream", is_flag=True, help="Show one sample and exit")
 @grammar.option(
-    "--since", type=TIMESTAMP, help="Show what services used since then, on average and at most (at most 168h ago)"
+    "--since", type=TIMESTAMP, help="Show the average and peak usage of services since this time (up to 168h ago)"
 )
-@grammar.option("--nodes", is_flag=True, help="With --since: what nodes used")
+@grammar.option("--nodes", is_flag=True, help="With --since, show nodes instead of services")
 @no_trunc_option
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
@@ -60,7 +60,7 @@ def stats(
         _print_history(session.client, int(float(since)), form, nodes, names)
         return
     if nodes:
-        raise grammar.UsageError("--nodes needs --since: `shoal node stats` shows the present")
+        raise grammar.UsageError("--nodes requires --since: run `shoal node stats` for current usage")
     collector = StatsCollector(session.client, names, everything, cluster)
     live = not no_stream
     collector.refresh_containers()
@@ -80,13 +80,13 @@ def _print_history(client: Client, since: int, form: str, nodes: bool, names: tu
     from cli.show import history
 
     if nodes and names:
-        raise grammar.UsageError("--nodes shows all nodes: leave the names out")
+        raise grammar.UsageError("--nodes shows all nodes and does not accept names")
     ids = [service["ID"] for name in names for service in resolve_services(client, name)]
     response = client.get(f"/{_HISTORY_PATH}", since=since, service=ids)
     history.print_usage_history(response["Nodes" if nodes else "Services"], form, nodes=nodes)
     if response["Missing"]:
         missing = ", ".join(response["Missing"])
-        print(f"not all is known: these managers do not answer: {missing}", file=sys.stderr)
+        print(f"usage history is incomplete: no response from managers {missing}", file=sys.stderr)
 
 
 class StatsCollector:

@@ -27,7 +27,9 @@ def _parse_build_arg(text: str) -> tuple[str, str | None]:
     """Parse NAME[=VALUE]. A bare NAME takes its value from the environment; if it is unset, the Dockerfile's default applies."""
     key, equals, value = text.partition("=")
     if not key:
-        raise ValueError(f"invalid build argument {text!r}: write NAME=VALUE, or NAME to take it from the environment")
+        raise ValueError(
+            f"invalid build argument {text!r}: expected NAME=VALUE, or NAME to use the value from the environment"
+        )
     return key, value if equals else os.environ.get(key)
 
 
@@ -37,7 +39,7 @@ def _parse_cache_from(text: str) -> str:
     if not kind.startswith("type="):
         return text
     if kind != "type=registry" or not rest.startswith("ref="):
-        raise ValueError(f"the cache {text!r} is not supported: name an image whose layers may be used")
+        raise ValueError(f"unsupported cache source {text!r}: expected an image name or type=registry,ref=IMAGE")
     return rest.removeprefix("ref=")
 
 
@@ -48,54 +50,56 @@ def _merge_name_lists(lists: Iterable[str]) -> str:
 
 def _parse_progress(text: str) -> str:
     if text not in ("auto", "plain", "tty", "quiet"):
-        raise ValueError(f"invalid progress {text!r}: auto, plain, tty or quiet")
+        raise ValueError(f"invalid progress mode {text!r}: must be auto, plain, tty or quiet")
     return text
 
 
 _options = option_group(
-    field_list("extrahosts", "--add-host", type=ValueType("host", parse_host), help="Host name for RUN, NAME:ADDRESS"),
-    field_list("buildargs", "--build-arg", type=ValueType("NAME=VALUE", _parse_build_arg), shape=dict, help="Value of an ARG instruction"),
+    field_list("extrahosts", "--add-host", type=ValueType("host", parse_host), help="Add a host-to-IP mapping for RUN (NAME:ADDRESS)"),
+    field_list("buildargs", "--build-arg", type=ValueType("NAME=VALUE", _parse_build_arg), shape=dict, help="Set a build-time variable"),
     grammar.option(
-        "--build-context", "contexts", multiple=True, type=ValueType("NAME=PLACE", parse_named_context),
-        help="Further context for COPY --from=NAME and FROM NAME: a folder, a git repository, docker-image://IMAGE",
+        "--build-context", "contexts", multiple=True, type=ValueType("NAME=LOCATION", parse_named_context),
+        help="Additional context for COPY --from=NAME and FROM NAME: a directory, git URL or docker-image://IMAGE",
     ),
     field_list("cachefrom", "--cache-from", type=ValueType("image", _parse_cache_from), shape=json.dumps,
-        help="Image whose layers may be reused"),
-    field_option("cgroupparent", "--cgroup-parent", help="Parent cgroup of RUN"),
-    grammar.option("--compress", is_flag=True, help="Send the context compressed"),
-    field_option("cpuperiod", "--cpu-period", type=int, help="Period of RUN's CPU quota, in microseconds"),
-    field_option("cpuquota", "--cpu-quota", type=int, help="CPU time of RUN within a period, in microseconds"),
-    field_option("cpushares", "-c", "--cpu-shares", type=int, help="CPU weight of RUN relative to others"),
-    field_option("cpusetcpus", "--cpuset-cpus", help="CPUs that RUN may use, as 0-3 or 0,1"),
-    field_option("cpusetmems", "--cpuset-mems", help="Memory nodes that RUN may use, as 0-3 or 0,1"),
-    grammar.option("-f", "--file", "dockerfile", default="", metavar="FILE", help="The Dockerfile; - is standard input"),
-    grammar.option("--iidfile", default="", metavar="FILE", help="Write the image's id to a file"),
-    grammar.option("--label", "label", multiple=True, type=LABEL, help="Label of the image"),
-    field_option("memory", "-m", "--memory", type=BYTES, help="Limit of RUN's memory, as 512m"),
-    field_option("memswap", "--memory-swap", type=BYTES, help="Limit of RUN's memory and swap; -1 without limit"),
-    field_option("networkmode", "--network", help="Network of RUN: default, none, host or a network's name"),
+        help="Image to use as a cache source"),
+    field_option("cgroupparent", "--cgroup-parent", help="Parent cgroup for RUN instructions"),
+    grammar.option("--compress", is_flag=True, help="Compress the build context with gzip"),
+    field_option("cpuperiod", "--cpu-period", type=int, help="CPU CFS period for RUN, in microseconds"),
+    field_option("cpuquota", "--cpu-quota", type=int, help="CPU CFS quota for RUN, in microseconds"),
+    field_option("cpushares", "-c", "--cpu-shares", type=int, help="CPU shares for RUN (relative weight)"),
+    field_option("cpusetcpus", "--cpuset-cpus", help="CPUs in which to allow execution (0-3, 0,1)"),
+    field_option("cpusetmems", "--cpuset-mems", help="Memory nodes in which to allow execution (0-3, 0,1)"),
+    grammar.option("-f", "--file", "dockerfile", default="", metavar="FILE", help="Path to the Dockerfile, or - for STDIN"),
+    grammar.option("--iidfile", default="", metavar="FILE", help="Write the image ID to a file"),
+    grammar.option("--label", "label", multiple=True, type=LABEL, help="Set a label on the image"),
+    field_option("memory", "-m", "--memory", type=BYTES, help="Memory limit for RUN (e.g. 512m)"),
+    field_option("memswap", "--memory-swap", type=BYTES, help="Memory plus swap limit for RUN (-1 for unlimited swap)"),
+    field_option("networkmode", "--network", help="Network for RUN: default, none, host or a network name"),
     field_flag("nocache", "--no-cache", help="Do not use the cache"),
     field_list("nocachefilter", "--no-cache-filter", shape=_merge_name_lists,
-        help="Stages to build without the cache, separated by commas"),
-    field_option("platform", "--platform", help="Platform of the image, as linux/arm64"),
+        help="Comma-separated stages to build without the cache"),
+    field_option("platform", "--platform", help="Target platform (e.g. linux/arm64)"),
     grammar.option(
-        "--progress", default="auto", type=ValueType("mode", _parse_progress), help="auto, plain, tty or quiet (default auto)"
+        "--progress", default="auto", type=ValueType("mode", _parse_progress), help=(
+            "Progress output: auto, plain, tty or quiet (default auto)"
+        )
     ),
-    field_flag("pull", "--pull", help="Ask the registries for newer base images"),
-    grammar.option("-q", "--quiet", is_flag=True, help="Print the image's id only"),
+    field_flag("pull", "--pull", help="Always try to pull newer base images"),
+    grammar.option("-q", "--quiet", is_flag=True, help="Only print the image ID"),
     grammar.option(
         "--secret", "secrets", multiple=True, type=ValueType("secret", parse_secret),
         help="Secret for RUN --mount=type=secret: id=NAME,src=FILE or id=NAME,env=VARIABLE",
     ),
-    field_option("shmsize", "--shm-size", type=BYTES, help="Size of RUN's /dev/shm"),
-    field_flag("squash", "--squash", help="Put all that the build adds to its base image into one layer"),
+    field_option("shmsize", "--shm-size", type=BYTES, help="Size of /dev/shm for RUN"),
+    field_flag("squash", "--squash", help="Squash the newly built layers into one"),
     grammar.option(
         "--ssh", "agents", multiple=True, type=ValueType("agent", parse_ssh_agent),
-        help="SSH agent for RUN --mount=type=ssh: default, or ID=PATH with the path of a socket or a key",
+        help="SSH agent socket or key for RUN --mount=type=ssh: default or ID=PATH",
     ),
-    field_list("t", "-t", "--tag", help="Name of the image, NAME[:TAG]"),
-    field_option("target", "--target", help="Stage to build"),
-    field_list("ulimits", "--ulimit", type=ValueType("name=soft:hard", parse_ulimit), shape=json.dumps, help="Limit of RUN's processes"),
+    field_list("t", "-t", "--tag", help="Image name, as NAME[:TAG]"),
+    field_option("target", "--target", help="Target build stage"),
+    field_list("ulimits", "--ulimit", type=ValueType("name=soft:hard", parse_ulimit), shape=json.dumps, help="Ulimit for RUN instructions"),
 )  # fmt: skip
 
 
@@ -128,7 +132,7 @@ def build(
     place: str,
     **_: Any,
 ) -> None:
-    """The context is a folder, a tar archive, standard input (-), a git repository (URL#REFERENCE:FOLDER) or an archive's address."""
+    """The context is a directory, a tar archive, STDIN (-), a git repository (URL#REF:DIRECTORY) or the URL of an archive."""
     sources = BuildSources(place, dockerfile, None, secrets, dict(contexts), agents)
     image = _run_build(
         ctx.session, _build_query(ctx, label), sources, create_build_display(progress, quiet=quiet), compress=compress
@@ -161,7 +165,7 @@ def _run_build(
             image = (event.get("aux") or {}).get("ID") or image
             display.handle_event(event)
     if not image:
-        raise CliError("the build ended without an image")
+        raise CliError("the build finished without producing an image")
     return image
 
 

@@ -14,9 +14,7 @@ from common.text.sizes import format_size
 
 
 @command(examples=["shoal builder prune -f", "shoal builder prune -a --filter until=48h"])
-@grammar.option(
-    "-a", "--all", "everything", is_flag=True, help="Remove the whole cache, not only the part that no image uses"
-)
+@grammar.option("-a", "--all", "everything", is_flag=True, help="Remove all build cache, not just dangling entries")
 @filter_option("until=24h", "--filter")
 @force_option
 @grammar.option("--keep-storage", type=BYTES, help="Amount of the most recently used cache to keep")

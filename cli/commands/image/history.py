@@ -18,7 +18,7 @@ DEFAULT_COLUMNS = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]
 @command(usage="IMAGE", examples=["shoal history --no-trunc web"])
 @list_format_option
 @grammar.option(
-    "-H", "--human", is_flag=True, default=True, help="Show sizes and dates in readable form (default true)"
+    "-H", "--human", is_flag=True, default=True, help="Print sizes and dates in human-readable format (default true)"
 )
 @no_trunc_option
 @quiet_option

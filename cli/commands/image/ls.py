@@ -23,7 +23,7 @@ _NONE = "<none>"
 @command(
     usage="[REPOSITORY[:TAG]]", examples=["shoal images", "shoal images -f dangling=true -q", "shoal images 'web*'"]
 )
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Also show intermediate images")
+@grammar.option("-a", "--all", "everything", is_flag=True, help="Show all images (default hides intermediate images)")
 @grammar.option("--digests", is_flag=True, help="Show digests")
 @filter_option("dangling=true, label=key, before=IMAGE, since=IMAGE, reference=PATTERN")
 @list_format_option

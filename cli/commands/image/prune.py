@@ -17,7 +17,7 @@ from common.text.sizes import format_size
     "--all",
     "everything",
     is_flag=True,
-    help="Remove all images that no container uses, not only those without a name",
+    help="Remove all unused images, not just dangling ones",
 )
 @filter_option("until=24h, label=key", "--filter")
 @force_option

@@ -23,9 +23,9 @@ from common.notation.references import split_reference
         "shoal pull -a web",
     ],
 )
-@grammar.option("-a", "--all-tags", is_flag=True, help="Use all tags of the repository")
-@grammar.option("--platform", help="Platform of the image, as linux/arm64")
-@grammar.option("-q", "--quiet", is_flag=True, help="Print the image's name only")
+@grammar.option("-a", "--all-tags", is_flag=True, help="Download all tagged images in the repository")
+@grammar.option("--platform", help="Platform to pull (e.g. linux/arm64)")
+@grammar.option("-q", "--quiet", is_flag=True, help="Only print the image name")
 @name_argument("NAME[:TAG|@DIGEST]", "image")
 @grammar.pass_session
 def pull(session: Session, all_tags: bool, platform: str | None, quiet: bool, image: str) -> None:
@@ -47,7 +47,7 @@ def _repository_and_tag(image: str, *, all_tags: bool, quiet: bool) -> tuple[str
 
 
 @command(usage="NAME[:TAG]", examples=["shoal push registry.example.com/web:1.2", "shoal push -a localhost:5000/web"])
-@grammar.option("-a", "--all-tags", is_flag=True, help="Use all tags of the repository")
+@grammar.option("-a", "--all-tags", is_flag=True, help="Push all tags of the repository")
 @no_progress_option
 @name_argument("NAME[:TAG]", "image")
 @grammar.pass_session

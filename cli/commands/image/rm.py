@@ -18,7 +18,7 @@ from cli.show.objects import for_each_name
     is_flag=True,
     help="Also remove images of stopped containers; do not fail if the image does not exist",
 )
-@grammar.option("--no-prune", is_flag=True, help="Do not remove parent images without a name")
+@grammar.option("--no-prune", is_flag=True, help="Do not delete untagged parents")
 @names_argument("IMAGE")
 @grammar.pass_session
 def rm(session: Session, force: bool, no_prune: bool, names: tuple[str, ...]) -> None:
@@ -36,7 +36,6 @@ def rm(session: Session, force: bool, no_prune: bool, names: tuple[str, ...]) ->
 
 
 def print_removed_images(removed: list[dict[str, str]] | None) -> None:
-    """Print the Untagged and Deleted entries of an image removal response."""
     for step in removed or []:
         for verb in ("Untagged", "Deleted"):
             if step.get(verb):

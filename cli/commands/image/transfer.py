@@ -23,7 +23,7 @@ from common.notation.references import split_reference
 @no_progress_option
 @grammar.pass_session
 def load(session: Session, source: str, quiet: bool) -> None:
-    with open_input(source, "load") as file:
+    with open_input(source, "an image archive") as file:
         body = _upload_body(file, "Loading", quiet)
         with session.client.stream(
             "POST", "/images/load", query={"quiet": quiet}, body=body, kind="application/x-tar"
@@ -46,8 +46,8 @@ def save(session: Session, output: str, names: tuple[str, ...]) -> None:
     usage="FILE|- [REPOSITORY[:TAG]]", examples=["shoal import rootfs.tar base:1", "tar c . | shoal import - base"]
 )
 @grammar.option("-c", "--change", "changes", multiple=True, help="Dockerfile instruction to apply to the image")
-@grammar.option("-m", "--message", help="Comment of the layer")
-@grammar.option("--platform", help="Platform of the image, as linux/amd64")
+@grammar.option("-m", "--message", help="Commit message for the imported image")
+@grammar.option("--platform", help="Platform of the image (e.g. linux/amd64)")
 @name_argument("FILE|-", "source")
 @grammar.argument("reference", required=False, default="")
 @grammar.pass_session
@@ -63,7 +63,7 @@ def import_(
         "changes": changes,
         "platform": platform,
     }
-    with open_input(source, "import") as file:
+    with open_input(source, "a tar archive") as file:
         body = _upload_body(file, "Importing", quiet=False)
         with session.client.stream(
             "POST", "/images/create", query=query, body=body, kind="application/x-tar"
@@ -72,5 +72,4 @@ def import_(
 
 
 def _upload_body(file: BinaryIO, verb: str, quiet: bool) -> Iterable[bytes]:
-    """Return the file's content in chunks. Unless `quiet`, show a progress bar on a terminal."""
     return read_chunks(file) if quiet else with_progress_bar(read_chunks(file), verb, os.fstat(file.fileno()).st_size)

@@ -14,8 +14,8 @@ _IPAM = "EndpointConfig.IPAMConfig"
 
 
 @command(usage="NETWORK CONTAINER", examples=["shoal network connect --alias db back postgres"])
-@field_list("EndpointConfig.Aliases", "--alias", help="Additional name of the container in this network")
-@field_list("EndpointConfig.DriverOpts", "--driver-opt", type=PAIR, shape=pairs_to_dict, help="Option of the driver")
+@field_list("EndpointConfig.Aliases", "--alias", help="Add a network-scoped alias for the container")
+@field_list("EndpointConfig.DriverOpts", "--driver-opt", type=PAIR, shape=pairs_to_dict, help="Driver option")
 @field_option(
     "EndpointConfig.GwPriority",
     "--gw-priority",
@@ -35,7 +35,7 @@ def connect(session: Session, /, name: str, container: str, **_: object) -> None
 
 
 @command(usage="NETWORK CONTAINER")
-@grammar.option("-f", "--force", is_flag=True, help="Also if the container does not exist any more")
+@grammar.option("-f", "--force", is_flag=True, help="Disconnect even if the container no longer exists")
 @name_argument("NETWORK")
 @name_argument("CONTAINER", "container")
 @grammar.pass_session

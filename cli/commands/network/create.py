@@ -16,27 +16,27 @@ from cli.session import Session
     usage="NETWORK",
     examples=["shoal network create front", "shoal network create --subnet 10.5.0.0/16 --gateway 10.5.0.1 back"],
 )
-@field_flag("Attachable", "--attachable", help="Let containers outside of services connect")
+@field_flag("Attachable", "--attachable", help="Allow standalone containers to attach")
 @grammar.option(
-    "--aux-address", "auxiliary", multiple=True, type=PAIR, help="Address in use by something else, name=address"
+    "--aux-address", "auxiliary", multiple=True, type=PAIR, help="Auxiliary address to reserve, as name=address"
 )
-@field_option("ConfigFrom.Network", "--config-from", help="Network to take the configuration from")
-@field_flag("ConfigOnly", "--config-only", help="Create only a configuration that other networks can copy")
+@field_option("ConfigFrom.Network", "--config-from", help="Network to copy the configuration from")
+@field_flag("ConfigOnly", "--config-only", help="Create a configuration-only network")
 @field_option("Driver", "-d", "--driver", default="bridge", help="Driver (default bridge)")
 @grammar.option("--gateway", "gateways", multiple=True, help="Gateway of a subnet")
-@field_flag("Ingress", "--ingress", help="Use it as the swarm's ingress network")
-@field_flag("Internal", "--internal", help="Internal network: no access to other networks")
-@grammar.option("--ip-range", "ranges", multiple=True, help="Part of a subnet from which containers get addresses")
-@field_option("IPAM.Driver", "--ipam-driver", default="default", help="Address management driver (default default)")
-@field_list(
-    "IPAM.Options", "--ipam-opt", type=PAIR, shape=pairs_to_dict, help="Option of the address management driver"
+@field_flag("Ingress", "--ingress", help="Create the swarm's routing-mesh network")
+@field_flag("Internal", "--internal", help="Restrict external access to the network")
+@grammar.option("--ip-range", "ranges", multiple=True, help="Allocate container addresses from a sub-range")
+@field_option(
+    "IPAM.Driver", "--ipam-driver", default="default", help='IP address management driver (default "default")'
 )
-@field_flag("EnableIPv4", "--ipv4", help="Give IPv4 addresses (default true)")
-@field_flag("EnableIPv6", "--ipv6", help="Give IPv6 addresses")
+@field_list("IPAM.Options", "--ipam-opt", type=PAIR, shape=pairs_to_dict, help="IPAM driver option")
+@field_flag("EnableIPv4", "--ipv4", help="Enable IPv4 address assignment (default true)")
+@field_flag("EnableIPv6", "--ipv6", help="Enable IPv6 address assignment")
 @field_list("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
-@field_list("Options", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Option of the driver")
+@field_list("Options", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Driver option")
 @field_option("Scope", "--scope", help="Scope: local or swarm")
-@grammar.option("--subnet", "subnets", multiple=True, help="Subnet, as 10.5.0.0/16")
+@grammar.option("--subnet", "subnets", multiple=True, help="Subnet in CIDR format (e.g. 10.5.0.0/16)")
 @name_argument("NETWORK")
 @grammar.pass_session
 def create(session: Session, /, name: str, **_: object) -> None:
@@ -59,7 +59,7 @@ def address_pools(params: dict[str, Any]) -> list[dict[str, Any]]:
         for value in values:
             pool = _find_pool(pools, value)
             if field_name in pool:
-                raise ValueError(f"subnet {pool['Subnet']} has two values of {field_name}: {pool[field_name]}, {value}")
+                raise ValueError(f"subnet {pool['Subnet']} has more than one {field_name}: {pool[field_name]}, {value}")
             pool[field_name] = value
     for key, value in params["auxiliary"]:
         _find_pool(pools, value).setdefault("AuxiliaryAddresses", {})[key] = value
@@ -77,4 +77,4 @@ def _find_pool(pools: list[dict[str, Any]], value: str) -> dict[str, Any]:
                 return pool
     except ValueError as error:
         raise ValueError(f"invalid address: {error}") from None
-    raise ValueError(f"no matching subnet for {value}: give it by --subnet")
+    raise ValueError(f"no matching subnet for {value}: add one with --subnet")

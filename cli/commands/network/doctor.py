@@ -22,12 +22,12 @@ NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
         "shoal network doctor --json | jq .differences",
     ],
 )
-@grammar.option("--repair", is_flag=True, help="Repair the differences")
+@grammar.option("--repair", is_flag=True, help="Repair any differences from the desired state")
 @grammar.option("--json", "as_json", is_flag=True, help="Print JSON")
 @grammar.argument("names", metavar="NETWORK", nargs=-1)
 @grammar.pass_session
 def doctor(session: Session, repair: bool, as_json: bool, names: tuple[str, ...]) -> None:
-    """The exit code is 0 if nothing differs on any node, and 1 if something differs or a node does not answer."""
+    """Exits with 0 if every node matches the desired state, and with 1 if a difference remains or a node is unreachable."""
     report = session.client.post(NETWORK_DOCTOR_PATH, {"Networks": [*names], "Repair": repair})
     if as_json:
         print(json.dumps(report, indent=2, ensure_ascii=False))
@@ -39,7 +39,7 @@ def doctor(session: Session, repair: bool, as_json: bool, names: tuple[str, ...]
 
 def format_network_report(report: dict[str, Any]) -> list[str]:
     lines = [_format_difference(entry) for entry in report["differences"]]
-    lines += [f"{entry['node']}: could not be asked: {entry['reason']}" for entry in report["unreachable"]]
+    lines += [f"{entry['node']}: unreachable: {entry['reason']}" for entry in report["unreachable"]]
     count, nodes = len(report["differences"]), len(report["nodes"])
     where = f"on {nodes} node" + ("" if nodes == 1 else "s")
     if not count:

@@ -11,6 +11,8 @@ from cli.session import Session
 @command(examples=["shoal network rotate-keys"])
 @grammar.pass_session
 def rotate_keys(session: Session) -> None:
-    """Each node creates a new key, sends it to the others, and uses it some seconds later. Connections continue. Nodes also do this
-    by themselves every twelve hours."""
+    """Each node generates a new key, distributes it, and starts using it a few seconds later.
+
+    Connections are not interrupted. Keys are also rotated automatically every 12 hours.
+    """
     update_swarm(session, {}, rotateNetworkKeys=True)

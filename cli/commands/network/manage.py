@@ -64,7 +64,7 @@ def inspect(session: Session, form: str, verbose: bool, names: tuple[str, ...]) 
 
 
 @command(usage="NETWORK [NETWORK...]")
-@grammar.option("-f", "--force", is_flag=True, help="Do not fail if it does not exist")
+@grammar.option("-f", "--force", is_flag=True, help="Do not fail if the network does not exist")
 @names_argument("NETWORK")
 @grammar.pass_session
 def rm(session: Session, force: bool, names: tuple[str, ...]) -> None:

@@ -17,7 +17,7 @@ from common.text.sizes import format_binary_size
 
 @command(usage="self|NODE [NODE...]", examples=["shoal node inspect self --pretty"])
 @format_option
-@grammar.option("--pretty", is_flag=True, help="Show a summary for people")
+@grammar.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
 @names_argument("NODE")
 @grammar.pass_session
 def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:

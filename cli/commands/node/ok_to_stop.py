@@ -23,22 +23,24 @@ from cli.show.style import should_use_color
 @name_argument("NODE", "node")
 @grammar.pass_session
 def ok_to_stop(session: Session, node: str, form: str) -> None:
-    """Looks at the managers' quorum, at services that run nowhere else or have their data only there, at containers outside of services
-    that would not start again, and at the cluster's registry. The exit code is 0 if all goes on while the node is away, and 1 if
-    something does not."""
+    """Checks the manager quorum, services that run or keep data only on this node, standalone containers that would not restart, and
+    the built-in registry.
+
+    Exits with 0 if the cluster can tolerate the node's absence, and with 1 otherwise.
+    """
     node_id = local_node_id(session.client) if node == "self" else node
     report = session.client.get(f"{object_path('shoal/v1/cluster/nodes', node_id)}/absence")
     if form:
         print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     elif report["findings"]:
         print(
-            f"{escape_controls(report['node'])} should not stop now:",
+            f"{escape_controls(report['node'])} is not safe to stop:",
             *format_findings(report["findings"], colour=should_use_color()),
             sep="\n",
         )
     else:
-        print(f"{escape_controls(report['node'])} may stop now.")
+        print(f"{escape_controls(report['node'])} is safe to stop.")
         if count := report["returning"]:
-            print(f"Containers outside of services that start again with it: {count}.")
+            print(f"Standalone containers that will restart with the node: {count}.")
     if report["findings"]:
         raise SilentExit(1)

@@ -23,17 +23,20 @@ COLUMNS: Columns = {
 
 @command(examples=["shoal node rebalance --dry-run", "shoal node rebalance"])
 @grammar.option("--dry-run", is_flag=True, help="Show which tasks would move")
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait until all have moved")
+@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the tasks to move")
 @list_format_option
 @grammar.pass_session
 def rebalance(session: Session, dry_run: bool, detach: bool, form: str) -> None:
-    """A few at a time: each new task serves before the old one stops. Tasks with data on their node stay, and those with host ports."""
+    """Tasks move a few at a time, and each replacement is serving before the old task stops.
+
+    Tasks with node-local data or host ports are not moved.
+    """
     client = session.client
     moves = client.get(BALANCE_PATH, plan=True)["Moves"]
     if moves or form:
         print_list(moves, COLUMNS, ["Task", "From", "To"], form=form)
     else:
-        print("All tasks are where they should be.")
+        print("No tasks need to move.")
     if dry_run or not moves:
         return
     client.post(BALANCE_PATH, {"Now": True})

@@ -11,7 +11,7 @@ from cli.show.objects import for_each_name
 
 
 @command(usage="NODE [NODE...]")
-@grammar.option("-f", "--force", is_flag=True, help="Also remove a node that is not down")
+@grammar.option("-f", "--force", is_flag=True, help="Remove the node even if it is not down")
 @names_argument("NODE")
 @grammar.pass_session
 def rm(session: Session, force: bool, names: tuple[str, ...]) -> None:

@@ -26,11 +26,11 @@ Spec = dict[str, Any]
 @grammar.option(
     "--availability",
     type=grammar.Choice(["active", "pause", "drain"]),
-    help="Whether the node takes new tasks, and keeps its tasks: active, pause or drain",
+    help="Availability of the node: active, pause or drain",
 )
 @grammar.option("--label-add", multiple=True, type=LABEL, help="Add or replace a label, key=value")
 @grammar.option("--label-rm", multiple=True, help="Remove a label")
-@grammar.option("--role", type=grammar.Choice(["worker", "manager"]), help="Role")
+@grammar.option("--role", type=grammar.Choice(["worker", "manager"]), help="Role of the node")
 @name_argument("NODE")
 @grammar.pass_session
 def update(

@@ -18,7 +18,7 @@ DEFAULT_COLUMNS = ["Hostname", "Status", "CPUPerc", "MemUsage", "MemPerc", "Disk
 
 
 class ResourceUsage(NamedTuple):
-    """Holds the usage and capacity (`whole`) of one resource. The capacity is 0 if the node did not report."""
+    """Holds the usage and capacity of one resource. The capacity is 0 if the node did not report."""
 
     used: float = 0.0
     whole: float = 0.0
@@ -37,14 +37,17 @@ class NodeUsage(NamedTuple):
 @list_format_option
 @grammar.pass_session
 def stats(session: Session, form: str) -> None:
-    """All that runs on the machine counts, not containers alone. CPU % is of all processors of the node, and the disk is that of the
-    daemon's root folder, where images, volumes and containers are."""
+    """Usage covers the whole machine, not just containers.
+
+    CPU % is relative to all of the node's CPUs. Disk usage is for the filesystem of the daemon's root directory, which holds images,
+    volumes and containers.
+    """
     nodes = sorted(session.client.get("/nodes"), key=node_hostname)
     ready = {node["ID"] for node in nodes if node["Status"]["State"] == "ready"}
     rows = node_usage_rows(nodes, fetch_cluster_usage(session.client, NODES, ready))
     print_list(rows, _COLUMNS, DEFAULT_COLUMNS, form=form)
     if unresponsive := [node_hostname(row.node) for row in rows if not row.cpu.whole]:
-        print(f"these nodes do not answer: {', '.join(unresponsive)}", file=sys.stderr)
+        print(f"no response from nodes: {', '.join(unresponsive)}", file=sys.stderr)
 
 
 def node_usage_rows(nodes: list[dict[str, Any]], usage: dict[str, dict[str, list[float]]]) -> list[NodeUsage]:

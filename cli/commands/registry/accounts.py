@@ -27,14 +27,16 @@ _CREDENTIALS_PATH = "shoal/v1/cluster/accounts"
         "shoal registry login --helper ecr-login 123456789012.dkr.ecr.eu-central-1.amazonaws.com",
     ],
 )
-@grammar.option("-u", "--username", default="", help="User name")
+@grammar.option("-u", "--username", default="", help="Username")
 @grammar.option("--password-stdin", is_flag=True, help="Read the password or token from standard input")
 @grammar.option(
-    "--helper", default="", metavar="NAME", help="Let docker-credential-NAME on the managers' nodes tell the password"
+    "--helper", default="", metavar="NAME", help="Get the credentials from docker-credential-NAME on the manager nodes"
 )
-@grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Variable for the helper; repeatable")
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="File of such variables")
-@grammar.option("--shared", is_flag=True, help="Also for services of users with the role deploy")
+@grammar.option(
+    "-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Environment variable for the helper; repeatable"
+)
+@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read the helper's environment variables from a file")
+@grammar.option("--shared", is_flag=True, help="Also use the credentials for services of users with the deploy role")
 @grammar.argument("server", required=False, default="")
 @grammar.pass_session
 def login(
@@ -47,9 +49,9 @@ def login(
     shared: bool,
     server: str,
 ) -> None:
-    """For services' images on all nodes. It is stored encrypted, and replaces an account that the cluster has for this registry."""
+    """The credentials are stored encrypted and replace any that the cluster already has for this registry."""
     if helper and (username or password_stdin):
-        raise grammar.UsageError("a helper tells the user name and the password: leave them out")
+        raise grammar.UsageError("--helper cannot be combined with --username or --password-stdin")
     password = ""
     if not helper:
         username, password = prompt_credentials(username, password_stdin=password_stdin)
@@ -62,7 +64,7 @@ def login(
         "Shared": shared,
     }
     response = session.client.post(f"/{_CREDENTIALS_PATH}", request)
-    print(f"All nodes can pull images of services from {escape_controls(response['Registry'])}")
+    print(f"All nodes can now pull service images from {escape_controls(response['Registry'])}")
 
 
 COLUMNS: Columns = {
@@ -82,7 +84,7 @@ COLUMNS: Columns = {
 @quiet_option
 @grammar.pass_session
 def accounts(session: Session, form: str, quiet: bool) -> None:
-    """The leader tries each of them every hour. STATUS says what came of it."""
+    """The leader verifies the credentials every hour. STATUS shows the result."""
     visible = ["Registry", "Username", "Helper", "Shared", "UpdatedAt", "Status"]
     print_list(
         session.client.get(f"/{_CREDENTIALS_PATH}"), COLUMNS, visible, form=form, quiet="Registry" if quiet else ""
@@ -93,5 +95,5 @@ def accounts(session: Session, form: str, quiet: bool) -> None:
 @names_argument("SERVER")
 @grammar.pass_session
 def logout(session: Session, names: tuple[str, ...]) -> None:
-    """Tasks that run go on. Nodes forget the account at once."""
+    """Nodes discard the credentials immediately. Running tasks are not affected."""
     for_each_name(names, lambda server: session.client.delete(object_path(_CREDENTIALS_PATH, registry_domain(server))))

@@ -66,7 +66,7 @@ def tags(session: Session, repository: str, form: str, no_trunc: bool, quiet: bo
 @names_argument("REFERENCE")
 @grammar.pass_session
 def rm(session: Session, names: tuple[str, ...]) -> None:
-    """Removes a tag, or a manifest with all its tags. Blobs that no manifest names any more are removed later, or by `registry gc`."""
+    """Removes a tag, or a manifest and all of its tags. Unreferenced blobs are removed later, or when you run `shoal registry gc`."""
     for_each_name(names, lambda text: _remove_reference(session, text))
 
 
@@ -82,7 +82,7 @@ def split_registry_reference(text: str) -> tuple[str, str]:
     if at:
         return (head if colon and "/" not in tag else repository), digest
     if not colon or "/" in tag:
-        raise CliError(f"say what to remove from {text}: {text}:TAG or {text}@sha256:…")
+        raise CliError(f"{text} has no tag or digest: specify {text}:TAG or {text}@sha256:…")
     return head, tag
 
 

@@ -19,7 +19,7 @@ _NODE_COLUMNS: Columns = {
     "Node": ("NODE", lambda n: n["hostname"] or n["id"]),
     "Blobs": ("BLOBS", lambda n: str(n["blobs"])),
     "Size": ("SIZE", lambda n: format_size(n["size"])),
-    "Waiting": ("WAITING", lambda n: str(n["waiting"])),
+    "Waiting": ("PENDING", lambda n: str(n["waiting"])),
 }
 
 
@@ -27,7 +27,7 @@ _NODE_COLUMNS: Columns = {
 @list_format_option
 @grammar.pass_session
 def df(session: Session, form: str) -> None:
-    """The column WAITING counts blobs that a node should have and does not have yet."""
+    """PENDING is the number of blobs that have not yet been replicated to the node."""
     usage = session.client.get(f"{_REGISTRY_PATH}/usage")
     print_list(usage["nodes"], _NODE_COLUMNS, [*_NODE_COLUMNS], form=form)
     if not form:
@@ -38,36 +38,38 @@ def format_usage_summary(usage: dict[str, Any]) -> list[str]:
     config = usage["config"]
     lines = [
         "",
-        f"Blobs:  {usage['blobs']}, {format_size(usage['size'])} (each counted once)",
-        f"Copies: {config['Copies']} of each; copies on a node that is down are replaced after {config['Patience']} s",
-        f"Idle:   {format_size(usage['idle'])} that no manifest names (shoal registry gc)",
+        f"Blobs:            {usage['blobs']}, {format_size(usage['size'])} (each counted once)",
+        f"Replicas:         {config['Copies']} per blob; replaced after a node has been down for {config['Patience']}s",
+        f"Unreferenced:     {format_size(usage['idle'])} (reclaim with `shoal registry gc`)",
     ]
     if usage["thin"]:
-        lines.append(f"Thin:   {usage['thin']} blobs are on fewer nodes than they should be")
+        lines.append(f"Under-replicated: {usage['thin']} blobs")
     return lines
 
 
 @command(examples=["shoal registry gc", "shoal registry gc --untagged --grace 1h"])
 @grammar.option("--untagged", is_flag=True, help="Also remove manifests that no tag, index or service uses")
-@grammar.option("--grace", type=DURATION, default="0s", help="Keep content that is younger (default 0s)")
+@grammar.option("--grace", type=DURATION, default="0s", help="Keep content newer than this (default 0s)")
 @force_option
 @grammar.pass_session
 def gc(session: Session, untagged: bool, grace: int, force: bool) -> None:
-    """Without --grace, a push that is under way may lose blobs. Push again then."""
-    what = "blobs that no manifest names" + (" and manifests that no tag, index or service uses" if untagged else "")
+    """Without --grace, a push in progress may lose blobs and have to be repeated."""
+    what = "unreferenced blobs" + (" and manifests that no tag, index or service uses" if untagged else "")
     confirm(force, f"This will remove all {what} from the cluster's registry.")
     report = session.client.post(f"{_REGISTRY_PATH}/collect", {"grace": grace / 1e9, "untagged": untagged})
     print(
-        f"Removed {report['manifests']} manifests and {report['blobs']} blobs: {format_size(report['size'])} on each node that has them"
+        f"Removed {report['manifests']} manifests and {report['blobs']} blobs ({format_size(report['size'])} per replica)"
     )
 
 
 @command(examples=["shoal registry update --copies 3", "shoal registry update --patience 10m"])
-@grammar.option("--copies", type=int, help="Number of nodes that keep each blob")
-@grammar.option("--patience", type=DURATION, help="Time after which the copies of a node that is down are replaced")
+@grammar.option("--copies", type=int, help="Number of nodes that store each blob")
+@grammar.option(
+    "--patience", type=DURATION, help="How long a node can be down before its blobs are replicated elsewhere"
+)
 @grammar.pass_session
 def update(session: Session, copies: int | None, patience: int | None) -> None:
     if copies is None and patience is None:
-        raise CliError("nothing to change: give --copies or --patience")
+        raise CliError("nothing to update: pass --copies or --patience")
     seconds = None if patience is None else round(patience / 1e9)
     session.client.post(f"{_REGISTRY_PATH}/configure", {"copies": copies, "patience": seconds})

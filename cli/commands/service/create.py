@@ -28,12 +28,12 @@ from cli.session import Session
 @grammar.option("--cap-add", multiple=True, help="Add a Linux capability")
 @grammar.option("--cap-drop", multiple=True, help="Drop a Linux capability")
 @detach_option
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="File of environment variables")
+@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
 @grammar.option("--mode", type=grammar.Choice(MODES), help="Service mode (default replicated)")
-@field_option("Name", "--name", help="Name of the service")
-@grammar.option("--no-resolve-image", is_flag=True, help="Do not ask the registry for the image's digest")
+@field_option("Name", "--name", help="Service name")
+@grammar.option("--no-resolve-image", is_flag=True, help="Do not query the registry to resolve the image digest")
 @no_progress_option
-@grammar.option("--with-registry-auth", is_flag=True, help="Send your registry account to the service's nodes")
+@grammar.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the service's nodes")
 @scalars.options
 @collections.create_options
 @grammar.argument("image", metavar="IMAGE")

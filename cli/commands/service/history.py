@@ -40,9 +40,9 @@ def _is_finished(run: dict[str, Any]) -> bool:
 
 COLUMNS: Columns = {
     "Run": ("RUN", lambda r: str(r.get("Number", 0)) if r.get("StartedAt") else ""),
-    "Due": ("DUE", lambda r: r["Due"][:16].replace("T", " ") + " UTC" if r.get("Due") else ""),
+    "Due": ("SCHEDULED", lambda r: r["Due"][:16].replace("T", " ") + " UTC" if r.get("Due") else ""),
     "Started": ("STARTED", lambda r: format_timestamp_age(r["StartedAt"]) if r.get("StartedAt") else ""),
-    "Took": ("TOOK", _format_run_duration),
+    "Took": ("DURATION", _format_run_duration),
     "State": ("STATE", lambda r: r["State"]),
     "ExitCode": ("EXIT CODE", lambda r: str(r.get("ExitCode", 0)) if _is_finished(r) else ""),
     "Error": ("ERROR", lambda r: escape_controls(r.get("Err", ""))),

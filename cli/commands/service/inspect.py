@@ -22,7 +22,7 @@ from common.text.sizes import format_binary_size
 
 @command(usage="SERVICE [SERVICE...]", examples=["shoal service inspect --pretty web"])
 @format_option
-@grammar.option("--pretty", is_flag=True, help="Show a summary for people")
+@grammar.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
 @names_argument("SERVICE")
 @grammar.pass_session
 def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
@@ -40,7 +40,6 @@ def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -
 
 
 def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
-    """Yield the lines of the --pretty output."""
     spec = service["Spec"]
     yield from _format_fields("", ID=service["ID"], Name=spec["Name"], Labels=format_labels(spec.get("Labels")))
     yield from _format_fields("", **{"Service Mode": service_mode(service).capitalize()})
@@ -57,7 +56,7 @@ def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
     )
     yield from _format_section("RollbackConfig", _rollout_fields(spec.get("RollbackConfig") or {}))
     yield from _format_section("ContainerSpec", _container_fields(spec))
-    yield from _format_fields("", **{"Registry Account": service.get("RegistryAccount")})
+    yield from _format_fields("", **{"Registry Credentials": service.get("RegistryAccount")})
     yield from _format_section("Resources", _resource_fields(spec["TaskTemplate"].get("Resources") or {}))
     yield from _format_section(
         "Networks", {"": " ".join(n["Target"] for n in spec["TaskTemplate"].get("Networks") or [])}
@@ -74,7 +73,7 @@ def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
             f"{port['TargetPort']} PublishMode = {port['PublishMode']}{routing}"
         )
     for url in service.get("URLs") or ():
-        yield f"Address:\t{url}"
+        yield f"URL:\t{url}"
 
 
 def _format_section(title: str, values: dict[str, Any]) -> Iterator[str]:
@@ -101,16 +100,16 @@ def _autoscale_fields(service: dict[str, Any]) -> dict[str, Any]:
             lines[name] = f"{percent}% of {_describe_baseline(resources, key) or fallback}"
     if rule.get("URL"):
         source = f"{rule['Metric']} at {rule['URL']}" if rule.get("Metric") else rule["URL"]
-        lines["Number"] = f"{source}, {rule['PerTask']:g} for each task"
-    lines["Fewer After"] = duration_text(rule.get("DownAfter", 300 * 10**9))
+        lines["Metric"] = f"{source}, {rule['PerTask']:g} per task"
+    lines["Scale Down After"] = duration_text(rule.get("DownAfter", 300 * 10**9))
     if "At" in last:
         lines["Last Change"] = f"{last['At']}, from {last.get('Before', 0)}: {last.get('Why', '')}"
-    return {**lines, "Trouble": last.get("Trouble")}
+    return {**lines, "Error": last.get("Trouble")}
 
 
 def _describe_baseline(resources: dict[str, Any], key: str) -> str:
     """Describe the baseline that managers use for autoscaling percentages: the reservation if set, otherwise the limit."""
-    kinds = (("Reservations", "what a task reserves"), ("Limits", "a task's limit"))
+    kinds = (("Reservations", "a task's reservation"), ("Limits", "a task's limit"))
     return next((text for kind, text in kinds if (resources.get(kind) or {}).get(key)), "")
 
 
@@ -129,7 +128,7 @@ def _schedule_fields(service: dict[str, Any]) -> dict[str, Any]:
         return {}
     last = next((run for run in reversed(job_runs(service)) if run["State"] != "skipped"), None)
     return {
-        "Times": f"{schedule['Cron']} ({schedule.get('Timezone') or 'UTC'})",
+        "Cron": f"{schedule['Cron']} ({schedule.get('Timezone') or 'UTC'})",
         "Overlap": schedule.get("Overlap") or "allow",
         "Start deadline": duration_text(schedule["StartDeadline"]) if schedule.get("StartDeadline") else None,
         "Next run": status.get("NextRun"),
@@ -185,8 +184,8 @@ def _container_fields(spec: dict[str, Any]) -> dict[str, Any]:
 
 def _resource_fields(resources: dict[str, Any]) -> dict[str, Any]:
     lines = {}
-    for kind, key in (("Reservations", "Reservations"), ("Limits", "Limits")):
-        amounts = resources.get(key) or {}
+    for kind in ("Reservations", "Limits"):
+        amounts = resources.get(kind) or {}
         cpu, memory = amounts.get("NanoCPUs"), amounts.get("MemoryBytes")
         parts = ([f"{cpu / 1e9:g} CPU"] if cpu else []) + ([f"{format_binary_size(memory)} memory"] if memory else [])
         lines[kind] = ", ".join(parts)

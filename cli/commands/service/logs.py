@@ -17,17 +17,19 @@ from cli.show.tasks import NameResolver
 
 
 @command(usage="SERVICE|TASK", examples=["shoal service logs -f --tail 20 web"])
-@grammar.option("--details", is_flag=True, help="Show additional details of the log driver")
-@grammar.option("-f", "--follow", is_flag=True, help="Follow the log")
-@grammar.option("--no-resolve", is_flag=True, help="Show ids instead of names")
-@grammar.option("--no-task-ids", is_flag=True, help="Do not show the tasks' ids")
+@grammar.option("--details", is_flag=True, help="Show extra details provided by the log driver")
+@grammar.option("-f", "--follow", is_flag=True, help="Follow log output")
+@grammar.option("--no-resolve", is_flag=True, help="Do not map IDs to names")
+@grammar.option("--no-task-ids", is_flag=True, help="Do not include task IDs")
 @no_trunc_option
-@grammar.option("--raw", is_flag=True, help="Show the lines without prefixes")
-@grammar.option("--run", type=UINT, help="Only of this run of a job")
+@grammar.option("--raw", is_flag=True, help="Do not prefix log lines")
+@grammar.option("--run", type=UINT, help="Only show logs from this run of a job")
 @grammar.option(
-    "--since", type=TIMESTAMP, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)"
+    "--since",
+    type=TIMESTAMP,
+    help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m)",
 )
-@grammar.option("-n", "--tail", default="all", help="Number of lines from the end of each task's log")
+@grammar.option("-n", "--tail", default="all", help="Number of lines to show from the end of each task's log")
 @grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
 @name_argument("SERVICE|TASK")
 @grammar.pass_session

@@ -17,7 +17,7 @@ DEFAULT_COLUMNS = ["ID", "Name", "Mode", "Replicas", "Image", "Ports"]
 
 @command(examples=["shoal service ls -f mode=global", "shoal service ls -f secret=db_password"])
 @filter_option(
-    "name=web, mode=replicated, label=key; or by what they use: secret, config, network, volume, publish=8080, ancestor=IMAGE"
+    "name=web, mode=replicated, label=key, secret=NAME, config=NAME, network=NAME, volume=NAME, publish=8080, ancestor=IMAGE"
 )
 @list_format_option
 @quiet_option
@@ -44,9 +44,7 @@ def service_mode(service: dict[str, Any]) -> str:
 
 def format_replicas(service: dict[str, Any], *, whole: bool = False) -> str:
     """Format the REPLICAS column: "2/3", "2/3 (max 1 per node)", or "0/1 (1/1 completed)" for a job.
-
-    With `whole`, also show the completed tasks of other services, and mark services that are stopped, unhealthy or awaiting
-    approval.
+    With `detailed`, also show completed tasks of other services, and mark those that are stopped, unhealthy or awaiting approval.
     """
     status, health = service.get("ServiceStatus") or {}, service.get("Health") or {}
     running, desired = status.get("RunningTasks", 0), status.get("DesiredTasks", 0)
@@ -58,7 +56,7 @@ def format_replicas(service: dict[str, Any], *, whole: bool = False) -> str:
         total = health.get("Wanted") or job.get("TotalCompletions") or desired + done
         return f"{running}/{desired} ({done}/{total} completed)"
     if whole and (service.get("Trial") or {}).get("AskedAt"):
-        return f"{running}/{desired} (waits for approval)"
+        return f"{running}/{desired} (awaiting approval)"
     if whole and health.get("Why", "").startswith("unhealthy"):
         return f"{running}/{desired} (unhealthy)"
     limit = ((service["Spec"].get("TaskTemplate") or {}).get("Placement") or {}).get("MaxReplicas")
@@ -85,7 +83,7 @@ COLUMNS: Columns = {
     "Replicas": ("REPLICAS", format_replicas),
     "Image": ("IMAGE", lambda s: service_image_name(s["Spec"])),
     "Ports": ("PORTS", format_service_ports),
-    "URLs": ("ADDRESSES", lambda s: ", ".join(s.get("URLs") or ())),
+    "URLs": ("URLS", lambda s: ", ".join(s.get("URLs") or ())),
     "NextRun": ("NEXT RUN", format_next_run),
 }
 # shown only if at least one service has a value

@@ -40,7 +40,7 @@ def format_scaling_status(service: Service) -> str:
     """Return a line that explains the last autoscaling decision or error, or "" if there is none."""
     last, name = service.get("Scaling") or {}, service["Spec"]["Name"]
     if error := last.get("Trouble"):
-        return f"{name}: not scaled: {error}\n"
+        return f"{name}: autoscaling failed: {error}\n"
     if "At" not in last:
         return ""
     replicas = service["Spec"]["Mode"]["Replicated"]["Replicas"]
@@ -48,7 +48,6 @@ def format_scaling_status(service: Service) -> str:
 
 
 def _canary_task_ids(client: Client, services: list[Service]) -> set[str]:
-    """Return the IDs of the canary tasks of pending updates."""
     if not (pending := [service["ID"] for service in services if service.get("Trial")]):
         return set()
     return {task["ID"] for task in client.get("/tasks", filters={"service": pending, "_up-to-date": ["true"]})}

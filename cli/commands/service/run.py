@@ -15,15 +15,12 @@ from cli.session import Session
     interspersed=False,
     examples=["shoal service run backup", "shoal service run -d migrate --dry-run"],
 )
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the run's end")
+@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the run to finish")
 @grammar.argument("name", metavar="JOB")
 @trailing_args()
 @grammar.pass_session
 def run(session: Session, detach: bool, name: str, words: tuple[str, ...]) -> None:
-    """Run a job now. ARGs take the place of its own ones.
-
-    Shows what it writes, and ends with its exit code.
-    """
+    """Streams the job's output and exits with its exit code. ARGs replace the job's configured arguments."""
     service = session.client.get(object_path("services", name))
     body = {"Args": list(words)} if words else {}
     number = session.client.post(object_path("shoal/v1/cluster/services", service["ID"], "run"), body)["Run"]

@@ -18,7 +18,7 @@ from cli.session import Session
     usage="SERVICE=REPLICAS [SERVICE=REPLICAS...]",
     examples=["shoal service scale web=5", "shoal service scale web=5 api=2"],
 )
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait until the services have converged")
+@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
 @names_argument("SERVICE=REPLICAS")
 @grammar.pass_session
 def scale(session: Session, detach: bool, names: tuple[str, ...]) -> None:
@@ -39,7 +39,7 @@ def scale(session: Session, detach: bool, names: tuple[str, ...]) -> None:
 def _parse_scale(text: str) -> tuple[str, int]:
     name, _, count = text.partition("=")
     if not name or not count.isdigit():
-        raise grammar.UsageError(f"invalid scale specifier {text!r}: write SERVICE=REPLICAS")
+        raise grammar.UsageError(f"invalid scale specifier {text!r}: expected SERVICE=REPLICAS")
     return name, int(count)
 
 

@@ -28,16 +28,16 @@ from cli.session import Session
         "shoal service update --env-add MODE=fast web",
     ],
 )
-@field_option(f"{CONTAINER_SPEC}.Args", "--args", callback=split_shell_command, help="The command's arguments")
-@grammar.option("--cap-add", multiple=True, help="Add a Linux capability, or no longer drop it")
-@grammar.option("--cap-drop", multiple=True, help="Drop a Linux capability, or no longer add it")
+@field_option(f"{CONTAINER_SPEC}.Args", "--args", callback=split_shell_command, help="Service command arguments")
+@grammar.option("--cap-add", multiple=True, help="Add a Linux capability, or undo --cap-drop")
+@grammar.option("--cap-drop", multiple=True, help="Drop a Linux capability, or undo --cap-add")
 @detach_option
 @grammar.option("--force", is_flag=True, help="Replace the tasks even if nothing changed")
-@field_option(f"{CONTAINER_SPEC}.Image", "--image", help="Image")
-@grammar.option("--no-resolve-image", is_flag=True, help="Do not ask the registry for the image's digest")
+@field_option(f"{CONTAINER_SPEC}.Image", "--image", help="Service image")
+@grammar.option("--no-resolve-image", is_flag=True, help="Do not query the registry to resolve the image digest")
 @no_progress_option
-@grammar.option("--rollback", is_flag=True, help="Return to the previous specification")
-@grammar.option("--with-registry-auth", is_flag=True, help="Send your registry account to the service's nodes")
+@grammar.option("--rollback", is_flag=True, help="Roll back to the previous specification")
+@grammar.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the service's nodes")
 @scalars.options
 @collections.update_options
 @name_argument("SERVICE")
@@ -73,7 +73,7 @@ def _build_updated_spec(client: Client, old: dict[str, Any]) -> dict[str, Any]:
 def update_service(
     client: Client, found: dict[str, Any], spec: dict[str, Any], *, rollback: bool = False, with_account: bool = False
 ) -> str:
-    """Replace a service's spec and return its ID. The request fails if the service has changed since `found` was read."""
+    """Replace a service's spec and return its ID. The request fails if the service has changed since it was read."""
     response = client.post(
         object_path("services", found["ID"], "update"),
         spec,

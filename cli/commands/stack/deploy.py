@@ -34,7 +34,7 @@ _FILES_OPTION = grammar.option(
     "files",
     multiple=True,
     metavar="FILE",
-    help="Compose file, or - for standard input; repeatable, or separated by commas",
+    help="Path to a compose file, or - for STDIN; repeatable or comma-separated",
 )
 
 
@@ -47,17 +47,17 @@ _FILES_OPTION = grammar.option(
 )
 @_FILES_OPTION
 @grammar.option(
-    "-d", "--detach", is_flag=True, default=True, help="Do not wait until the services have converged (default true)"
+    "-d", "--detach", is_flag=True, default=True, help="Do not wait for the services to converge (default true)"
 )
-@grammar.option("--prune", is_flag=True, help="Remove services that the file no longer names")
+@grammar.option("--prune", is_flag=True, help="Remove services that are no longer in the file")
 @no_progress_option
 @grammar.option(
     "--resolve-image",
     type=grammar.Choice(RESOLVE_IMAGE_MODES),
     default=RESOLVE_IMAGE_MODES[0],
-    help="When to ask the registries for the images' digests (default always)",
+    help="When to query the registry to resolve image digests (default always)",
 )
-@grammar.option("--with-registry-auth", is_flag=True, help="Send your registry accounts to the nodes")
+@grammar.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the nodes")
 @name_argument("STACK")
 @grammar.pass_session
 def deploy(
@@ -70,7 +70,7 @@ def deploy(
     with_registry_auth: bool,
     name: str,
 ) -> None:
-    """All of it in one transaction, or nothing."""
+    """All changes are applied in a single transaction."""
     client, compose = session.client, _apply_profiles(_load_compose(files))
     with reporting_compose_errors(file=compose):
         check_stack_name(name)
@@ -104,7 +104,7 @@ def _apply_profiles(compose: Compose) -> Compose:
     with reporting_compose_errors(file=compose):
         compose, excluded = apply_profiles(compose, os.environ.get("COMPOSE_PROFILES", ""))
     for service in excluded:
-        print(f"Leaving out service {service}: none of its profiles is in COMPOSE_PROFILES", flush=True)
+        print(f"Skipping service {service}: none of its profiles is in COMPOSE_PROFILES", flush=True)
     return compose
 
 
@@ -131,7 +131,7 @@ def _report_steps(plan: Plan, present: list[Service]) -> list[Service]:
 
 @command()
 @_FILES_OPTION
-@grammar.option("--skip-interpolation", is_flag=True, help="Do not replace variables")
+@grammar.option("--skip-interpolation", is_flag=True, help="Do not interpolate variables")
 def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
     import yaml
 
@@ -150,5 +150,5 @@ def _load_compose(files: tuple[str, ...], *, variables: bool = True) -> Compose:
 def _compose_paths(files: tuple[str, ...]) -> list[str]:
     """Expand the -c options, each of which is a file or a comma-separated list of files."""
     if not files:
-        raise grammar.UsageError("name a compose file by -c FILE")
+        raise grammar.UsageError("no compose file specified: pass -c FILE")
     return [path for value in files for path in ([value] if os.path.exists(value) else value.split(",")) if path]

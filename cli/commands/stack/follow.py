@@ -28,18 +28,25 @@ from cli.stack.request import stack_path
     "registries",
     multiple=True,
     metavar="REGISTRY",
-    help="Registry of private images, whose account here the services get",
-)
-@grammar.option("--branch", default="", metavar="NAME", help="The branch (default: the repository's own)")
-@grammar.option("--every", type=DURATION, default="1m", help="How often to look for a new commit (default 1m)")
-@grammar.option(
-    "--path", default="compose.yaml", metavar="FILE", help="The compose file in the repository (default compose.yaml)"
+    help="Send your stored credentials for this registry to the stack's services",
 )
 @grammar.option(
-    "-p", "--project-name", "project", default="", metavar="NAME", help="Name of the stack (default: the repository's)"
+    "--branch", default="", metavar="NAME", help="Branch to deploy (default: the repository's default branch)"
 )
-@grammar.option("--secret", default="", metavar="NAME", help="The cluster's secret with [USER:]TOKEN, or an SSH key")
-@grammar.option("--stop", default="", metavar="STACK", help="Follow no more; what was deployed stays")
+@grammar.option("--every", type=DURATION, default="1m", help="How often to poll for new commits (default 1m)")
+@grammar.option(
+    "--path",
+    default="compose.yaml",
+    metavar="FILE",
+    help="Path of the compose file in the repository (default compose.yaml)",
+)
+@grammar.option(
+    "-p", "--project-name", "project", default="", metavar="NAME", help="Stack name (default: the repository name)"
+)
+@grammar.option(
+    "--secret", default="", metavar="NAME", help="Secret that holds [USER:]TOKEN or an SSH key for the repository"
+)
+@grammar.option("--stop", default="", metavar="STACK", help="Stop following the repository; the stack keeps running")
 @grammar.argument("repository", required=False, default="", metavar="REPOSITORY")
 @grammar.pass_session
 def follow(
@@ -53,23 +60,23 @@ def follow(
     stop: str,
     repository: str,
 ) -> None:
-    """The leading manager deploys the newest commit at once, and later ones as they come."""
+    """The leader deploys the latest commit immediately, and then each new commit that it finds."""
     if bool(stop) == bool(repository):
-        raise grammar.UsageError("name a repository, or a stack by --stop")
+        raise grammar.UsageError("specify either a repository or --stop STACK")
     if stop:
         session.client.delete(stack_path(stop, "follow"))
-        print(f"Stack {stop} follows no repository any more")
+        print(f"Stack {stop} no longer follows a repository")
         return
     name = stack_name(project, repository)
     request = {"URL": repository, "Branch": branch, "Path": path, "Every": every, "Secret": secret}
     headers = {"X-Registry-Config": encode_auth_header(_require_credentials(registries))} if registries else {}
     session.client.post(stack_path(name, "follow"), request, headers)
-    print(f"Stack {name} follows the repository: `shoal stack history {name}` shows what was deployed")
+    print(f"Stack {name} now follows the repository. Run `shoal stack history {name}` to see its deployments.")
 
 
 def _require_credentials(registries: Sequence[str]) -> dict[str, RegistryAuth]:
     store = CredentialStore()
     auths = {server: store.get(server) for server in (registry_server(f"{name}/") for name in registries)}
     if missing := [server for server, auth in auths.items() if not auth]:
-        raise CliError(f"there is no account for {missing[0]} here: log in by `shoal login`")
+        raise CliError(f"no stored credentials for {missing[0]}: run `shoal login` first")
     return auths

@@ -20,17 +20,19 @@ from common.compose.names import STACK_LABEL
 
 
 @command(usage="STACK", examples=["shoal stack logs -f --tail 20 shop"])
-@grammar.option("-f", "--follow", is_flag=True, help="Follow the logs")
+@grammar.option("-f", "--follow", is_flag=True, help="Follow log output")
 @grammar.option(
-    "--since", type=TIMESTAMP, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)"
+    "--since",
+    type=TIMESTAMP,
+    help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m)",
 )
-@grammar.option("-n", "--tail", default="all", help="Number of lines from the end of each task's log")
+@grammar.option("-n", "--tail", default="all", help="Number of lines to show from the end of each task's log")
 @grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
-@grammar.option("--until", type=TIMESTAMP, help="End of the time range")
+@grammar.option("--until", type=TIMESTAMP, help="Show logs before a timestamp or a relative time")
 @name_argument("STACK")
 @grammar.pass_session
 def logs(session: Session, /, name: str, **query: Any) -> None:
-    """The lines of all its services, in order of time."""
+    """Lines from all services are merged in chronological order."""
     services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     if not services:
         raise ApiError(404, f"nothing found in stack: {name}")

@@ -36,24 +36,24 @@ _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 @name_argument("STACK")
 @grammar.pass_session
 def history(session: Session, form: str, name: str) -> None:
-    """The last ten are kept, the newest first. Of a stack that follows a git repository, it also says why a commit was not deployed."""
+    """Shows the last 10 revisions, newest first. For a stack that follows a git repository, also shows why a commit failed to deploy."""
     stack = session.client.get(stack_path(name))
     revisions = stack["Revisions"] if "Follow" in stack else _require_revisions(stack)
     print_list([*reversed(revisions)], _COLUMNS, [*_COLUMNS], form=form)
     if follow := stack.get("Follow"):
-        grammar.echo(escape_controls(f"Follows {follow['Path']} of {follow['URL']}"), err=True)
+        grammar.echo(escape_controls(f"Following {follow['Path']} in {follow['URL']}"), err=True)
     if error := stack.get("Trouble"):
-        grammar.echo(escape_multiline(f"Not deployed, and tried again later: {error}"), err=True)
+        grammar.echo(escape_multiline(f"Deployment failed and will be retried: {error}"), err=True)
 
 
 @command(usage="STACK", examples=["shoal stack rollback shop", "shoal stack rollback --to 4 --dry-run shop"])
-@grammar.option("--to", type=int, metavar="REVISION", help="The revision (default: the one before the present one)")
+@grammar.option("--to", type=int, metavar="REVISION", help="Revision to roll back to (default: the previous one)")
 @grammar.option("--dry-run", is_flag=True, help="Only show what would change")
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait until all services are as wanted")
+@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
 @name_argument("STACK")
 @grammar.pass_session
 def rollback(session: Session, to: int | None, dry_run: bool, detach: bool, name: str) -> None:
-    """Images, secrets and configs are those of that revision, too. It becomes a new revision."""
+    """Also restores the revision's images, secrets and configs. The rollback is recorded as a new revision."""
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
     plan = session.client.post(with_query(stack_path(name, "rollback"), query))
     print(*format_plan(plan), sep="\n")
@@ -68,12 +68,12 @@ def rollback(session: Session, to: int | None, dry_run: bool, detach: bool, name
 @grammar.argument("new", type=int, metavar="[REVISION]", required=False, default=None)
 @grammar.pass_session
 def diff(session: Session, name: str, old: int, new: int | None) -> None:
-    """Without a second revision, with the present one."""
+    """If the second revision is omitted, compares with the current one."""
     revisions = {revision["Number"]: revision for revision in _require_revisions(session.client.get(stack_path(name)))}
     new = max(revisions) if new is None else new
     for number in (old, new):
         if number not in revisions:
-            raise CliError(f"stack {name} has no revision {number}: kept are {', '.join(map(str, revisions))}")
+            raise CliError(f"stack {name} has no revision {number} (available: {', '.join(map(str, revisions))})")
     before, after = (_revision_lines(revisions[number]) for number in (old, new))
     for line in difflib.unified_diff(before, after, f"revision {old}", f"revision {new}", lineterm=""):
         color = _DIFF_COLORS.get(line[:1], "") if should_use_color() else ""
@@ -83,7 +83,7 @@ def diff(session: Session, name: str, old: int, new: int | None) -> None:
 def _require_revisions(stack: dict[str, Any]) -> list[Revision]:
     revisions: list[Revision] = stack["Revisions"]
     if not revisions:
-        raise CliError(f"stack {stack['Name']} has no revisions: deploys by `docker` make none")
+        raise CliError(f"stack {stack['Name']} has no revisions: `docker stack deploy` does not record them")
     return revisions
 
 

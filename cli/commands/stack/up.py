@@ -42,17 +42,29 @@ EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 )
 @project_options
 @service_options
-@grammar.option("--build", is_flag=True, help="Build images first; that is so without it, too")
-@grammar.option("--no-build", is_flag=True, help="Take the images as they were built last")
-@grammar.option("--remove-orphans", is_flag=True, help="Remove what the file has no more; that is so without it, too")
-@grammar.option("-V", "--renew-anon-volumes", "renew", is_flag=True, help="Give replaced tasks new anonymous volumes")
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait and show no logs")
-@grammar.option("--wait", is_flag=True, help="Wait until all services are as wanted, and show no logs")
-@grammar.option("--wait-timeout", type=int, default=0, metavar="SECONDS", help="Fail where that takes longer")
-@grammar.option("--rm", is_flag=True, help="Take the stack down at Ctrl-C")
+@grammar.option("--build", is_flag=True, help="Accepted for compatibility: images are built by default")
+@grammar.option("--no-build", is_flag=True, help="Do not build; use the most recently built images")
+@grammar.option(
+    "--remove-orphans", is_flag=True, help="Accepted for compatibility: services not in the file are always removed"
+)
+@grammar.option(
+    "-V", "--renew-anon-volumes", "renew", is_flag=True, help="Recreate the anonymous volumes of replaced tasks"
+)
+@grammar.option("-d", "--detach", is_flag=True, help="Run in the background without following the logs")
+@grammar.option("--wait", is_flag=True, help="Wait for all services to converge, without following the logs")
+@grammar.option(
+    "--wait-timeout",
+    type=int,
+    default=0,
+    metavar="SECONDS",
+    help="Fail if the services do not converge within this time",
+)
+@grammar.option("--rm", is_flag=True, help="Remove the stack on Ctrl-C")
 @grammar.option("--dry-run", is_flag=True, help="Only show what would change")
-@grammar.option("--json", "as_json", is_flag=True, help="Print the plan as JSON, and no progress")
-@grammar.option("-w", "--watch", "develop", is_flag=True, help="Follow files, as develop.watch in the file says")
+@grammar.option("--json", "as_json", is_flag=True, help="Print the plan as JSON instead of showing progress")
+@grammar.option(
+    "-w", "--watch", "develop", is_flag=True, help="Watch files and apply the develop.watch rules when they change"
+)
 @grammar.pass_session
 def up(
     session: Session,
@@ -69,14 +81,17 @@ def up(
     develop: bool,
     **given: Any,
 ) -> None:
-    """Build images, push them to the cluster's registry, deploy the stack, then follow its logs. What the file has no more is removed.
-    Ctrl-C leaves the stack running. With names of services, only these and what they depend on change."""
+    """Builds the images, pushes them to the cluster's registry, deploys the stack and follows its logs.
+
+    Anything that is no longer in the file is removed. Ctrl-C leaves the stack running. If you name services, only they and their
+    dependencies are changed.
+    """
     if build and no_build:
-        raise CliError("--build and --no-build exclude each other")
+        raise CliError("--build and --no-build are mutually exclusive")
     if rm and given["names"]:
-        raise CliError("--rm takes the whole stack down: leave it out, or the names of services")
+        raise CliError("--rm removes the whole stack and cannot be combined with service names")
     if develop and (detach or wait or dry_run or as_json):
-        raise CliError("--watch goes on until Ctrl-C: leave out --detach, --wait, --dry-run and --json")
+        raise CliError("--watch cannot be combined with --detach, --wait, --dry-run or --json")
     project, client = find_project(project_options_from(given)), session.client
     node = DeployNode(client)
     if dry_run:
@@ -114,7 +129,9 @@ def up(
         if rm:
             remove_stack(client, project.name)
         else:
-            grammar.echo(f"\nStack {project.name} runs on: `shoal down -p {project.name}` takes it down", err=True)
+            grammar.echo(
+                f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True
+            )
         raise SilentExit(EXIT_INTERRUPTED) from None
 
 
@@ -145,7 +162,7 @@ def wait_for_stack(
 @grammar.option("--json", "as_json", is_flag=True, help="Print the plan as JSON")
 @grammar.pass_session
 def plan(session: Session, as_json: bool, **given: Any) -> None:
-    """Nothing is changed, and nothing is built. Exit code 2: something would change."""
+    """Does not build or change anything. Exits with 2 if there are pending changes."""
     result = _compute_plan(DeployNode(session.client), find_project(project_options_from(given)))
     _print_plan(result, as_json=as_json)
     if result["Changed"]:
@@ -154,17 +171,20 @@ def plan(session: Session, as_json: bool, **given: Any) -> None:
 
 @command(examples=["shoal down", "shoal down -v -p shop"])
 @project_options
-@grammar.option("-v", "--volumes", is_flag=True, help="Also remove its volumes, on all nodes")
+@grammar.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
 @grammar.pass_session
 def down(session: Session, volumes: bool, **given: Any) -> None:
-    """Its services end, and its networks, secrets and configs go when nothing else uses them. What is not there needs nothing."""
+    """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
+
+    Succeeds if the stack does not exist.
+    """
     name = project_name(project_options_from(given))
     try:
         remove_stack(session.client, name, volumes=volumes)
     except ApiError as error:
         if error.status != 404:
             raise
-        grammar.echo(f"Nothing to take down: there is no stack {name}", err=True)
+        grammar.echo(f"Nothing to remove: stack {name} does not exist", err=True)
 
 
 def _compute_plan(node: DeployNode, project: Project, built: dict[str, tuple[str, str]] | None = None) -> Plan:
@@ -175,7 +195,7 @@ def _compute_plan(node: DeployNode, project: Project, built: dict[str, tuple[str
     if built and unknown:
         result["Notes"] = [
             *(result.get("Notes") or []),
-            f"Not built, so compared without a new image: {', '.join(built)}",
+            f"Images were not built, so this plan does not include image changes for: {', '.join(built)}",
         ]
     return result
 

@@ -22,12 +22,14 @@ from cli.stack.request import build_deployment, send_deployment
 @project_options
 @service_options
 @grammar.option("--no-up", is_flag=True, help="Do not build and deploy the services first")
-@grammar.option("--prune", is_flag=True, default=True, help="Remove images that were replaced (default true)")
-@grammar.option("--quiet", is_flag=True, help="Show no progress of builds")
+@grammar.option("--prune", is_flag=True, default=True, help="Remove replaced images (default true)")
+@grammar.option("--quiet", is_flag=True, help="Hide build output")
 @grammar.pass_session
 def watch(session: Session, no_up: bool, prune: bool, quiet: bool, **given: Any) -> None:
-    """Build and deploy the services, as `shoal up` does, then do what develop.watch in the file says when files change. Ctrl-C leaves the
-    stack running."""
+    """Builds and deploys the services like `shoal up`, then applies the develop.watch rules whenever files change.
+
+    Ctrl-C leaves the stack running.
+    """
     project, client = find_project(project_options_from(given)), session.client
     with WatchSession(client, project, quiet=quiet, prune=prune) as watcher:
         plan = None

@@ -31,27 +31,27 @@ Json = dict[str, Any]
     ]
 )
 @root_ca_options("")
-@field_option("CAConfig.NodeCertExpiry", "--cert-expiry", type=DURATION, help="Lifetime of the nodes' certificates")
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait until all nodes have changed over")
+@field_option("CAConfig.NodeCertExpiry", "--cert-expiry", type=DURATION, help="Validity period for node certificates")
+@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the rotation to complete")
 @field_list(
     "CAConfig.ExternalCAs",
     "--external-ca",
     type=ValueType("external-ca", parse_external_ca),
-    help="CA that signs certificates, protocol=cfssl,url=URL",
+    help="External certificate signing endpoint, as protocol=cfssl,url=URL",
 )
 @no_progress_option
-@grammar.option("--rotate", is_flag=True, help="Change to a new root CA; without --ca-cert one is created")
+@grammar.option("--rotate", is_flag=True, help="Rotate the root CA; a new one is generated unless --ca-cert is given")
 @grammar.pass_session
 def ca(session: Session, /, detach: bool, quiet: bool, rotate: bool, **_: object) -> None:
     changes = build_request_body(grammar.current_invocation())
     if not rotate:
         if changes:
-            raise grammar.UsageError("these flags need --rotate")
+            raise grammar.UsageError("--ca-cert, --ca-key, --cert-expiry and --external-ca require --rotate")
         print(_fetch_trust_root(session), end="")
         return
     config = changes.setdefault("CAConfig", {})
     if "SigningCAKey" in config and "SigningCACert" not in config:
-        raise grammar.UsageError("--ca-key needs --ca-cert")
+        raise grammar.UsageError("--ca-key requires --ca-cert")
     config["ForceRotate"] = _next_rotation_counter(session)
     update_swarm(session, changes)
     if not detach:
@@ -62,7 +62,7 @@ def ca(session: Session, /, detach: bool, quiet: bool, rotate: bool, **_: object
 def _fetch_trust_root(session: Session) -> str:
     root = session.client.get("/swarm").get("TLSInfo", {}).get("TrustRoot", "")
     if not root:
-        raise CliError("No CA information available: `shoal swarm init` makes the CA")
+        raise CliError("No CA information available: run `shoal swarm init` to create the CA")
     return str(root)
 
 
@@ -82,14 +82,13 @@ def _wait_for_rotation(session: Session, quiet: bool) -> None:
                     return
                 time.sleep(POLL_INTERVAL)
     except KeyboardInterrupt:
-        raise CliError("The change of the root CA continues in the background.", 130) from None
+        raise CliError("Root CA rotation continues in the background.", 130) from None
 
 
 class RotationProgress(NamedTuple):
     """Describes the progress of a root CA rotation.
-
-    Of `nodes` nodes, `certified` have a certificate from the new root and `trusting` have the current trust root. `late` names
-    the unreachable nodes that have not rotated. `over` is true once all other nodes have.
+    Of `nodes` nodes, `certified` have a certificate from the new root and `trusting` have the current trust root. `unreachable` names
+    the unreachable nodes that have not rotated. `complete` is true once all other nodes have.
     """
 
     digest: str
@@ -107,8 +106,8 @@ class RotationProgress(NamedTuple):
             f"  rotated CA certificates: {self.trusting}/{self.nodes} nodes",
         ]
         if self.late:
-            hint = "bring them back (`shoal swarm unlock` where they are locked), or remove them by `shoal node rm`"
-            lines.append(f"  away: {', '.join(self.late)}: {hint}")
+            hint = "reconnect them (run `shoal swarm unlock` on locked managers) or remove them with `shoal node rm`"
+            lines.append(f"  unreachable: {', '.join(self.late)}: {hint}")
         return lines
 
 

@@ -24,8 +24,8 @@ WAIT_NOTICE_DELAY, WAIT_HINT_DELAY = (
 @command(
     usage="worker|manager", examples=["shoal swarm join-token worker", "shoal swarm join-token --rotate -q manager"]
 )
-@grammar.option("-q", "--quiet", is_flag=True, help="Show the token only")
-@grammar.option("--rotate", is_flag=True, help="Create a new token; the old one becomes invalid")
+@grammar.option("-q", "--quiet", is_flag=True, help="Only show the token")
+@grammar.option("--rotate", is_flag=True, help="Rotate the join token, invalidating the old one")
 @grammar.argument("role", type=grammar.Choice(["worker", "manager"]))
 @grammar.pass_session
 def join_token(session: Session, quiet: bool, rotate: bool, role: str) -> None:
@@ -45,8 +45,8 @@ def join_token(session: Session, quiet: bool, rotate: bool, role: str) -> None:
 
 
 @command()
-@grammar.option("-q", "--quiet", is_flag=True, help="Show the key only")
-@grammar.option("--rotate", is_flag=True, help="Create a new key")
+@grammar.option("-q", "--quiet", is_flag=True, help="Only show the key")
+@grammar.option("--rotate", is_flag=True, help="Rotate the unlock key")
 @grammar.pass_session
 def unlock_key(session: Session, quiet: bool, rotate: bool) -> None:
     if rotate:
@@ -79,18 +79,19 @@ def _check_locked(state: str) -> None:
 @command(examples=["shoal swarm rotate-key"])
 @grammar.pass_session
 def rotate_key(session: Session) -> None:
-    """Seal secrets and keys in the cluster's state by a new key, which former managers do not know. Waits until all managers have it."""
+    """Re-encrypts the secrets and keys in the cluster state with a new key that former managers do not have.
+
+    Waits until all managers have the new key.
+    """
     if "KeyRotationInProgress" not in session.client.get("/swarm"):
-        raise CliError(
-            "Error: this manager runs an earlier version, which does not change the cluster's key: upgrade it"
-        )
+        raise CliError("Error: this manager's version does not support cluster key rotation: upgrade it first")
     update_swarm(session, {}, rotateClusterKey=True)
     started_at, last_text = time.monotonic(), ""
     while (swarm := session.client.get("/swarm"))["KeyRotationInProgress"]:
         pending, elapsed = swarm.get("KeyRotationAwaits") or [], time.monotonic() - started_at
-        text = f"waiting for {', '.join(pending)} to take the new key"
+        text = f"waiting for {', '.join(pending)} to receive the new key"
         if elapsed > WAIT_HINT_DELAY:
-            text += ": one that is locked needs `shoal swarm unlock`, one of an earlier release an upgrade"
+            text += ": run `shoal swarm unlock` on locked managers, and upgrade those on an older release"
         if pending and elapsed > WAIT_NOTICE_DELAY and text != last_text:
             last_text = text
             print(text, file=sys.stderr)

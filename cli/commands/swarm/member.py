@@ -43,22 +43,24 @@ def parse_external_ca(text: str) -> dict[str, Any]:
         else:
             result.setdefault("Options", {})[name] = value or ""
     if not result.get("Protocol") or not result.get("URL"):
-        raise ValueError(f"invalid external CA {text!r}: write protocol=cfssl,url=URL")
+        raise ValueError(f"invalid external CA {text!r}: expected protocol=cfssl,url=URL")
     return result
 
 
 def root_ca_options(base: str) -> Decorator:
-    """Declare the options that supply a custom root CA."""
     pem = ValueType("pem-file", read_pem)
     return option_group(
         field_option(
-            f"{base}CAConfig.SigningCACert", "--ca-cert", type=pem, help="Certificate of a root CA of your own"
+            f"{base}CAConfig.SigningCACert",
+            "--ca-cert",
+            type=pem,
+            help="Path to the PEM certificate of a custom root CA",
         ),
         field_option(
             f"{base}CAConfig.SigningCAKey",
             "--ca-key",
             type=pem,
-            help="Private key of that CA, unless an external CA has it",
+            help="Path to the PEM private key of the root CA; omit it if an external CA holds the key",
         ),
     )
 
@@ -69,34 +71,43 @@ def swarm_spec_options(base: str) -> Decorator:
         field_flag(
             f"{base}EncryptionConfig.AutoLockManagers",
             "--autolock",
-            help="Lock restarted managers until the unlock key is given",
+            help="Require the unlock key to start a stopped manager",
         ),
         field_option(
-            f"{base}CAConfig.NodeCertExpiry", "--cert-expiry", type=DURATION, help="Lifetime of the nodes' certificates"
+            f"{base}CAConfig.NodeCertExpiry",
+            "--cert-expiry",
+            type=DURATION,
+            help="Validity period for node certificates",
         ),
         field_option(
-            f"{base}Dispatcher.HeartbeatPeriod", "--dispatcher-heartbeat", type=DURATION, help="Time between heartbeats"
+            f"{base}Dispatcher.HeartbeatPeriod",
+            "--dispatcher-heartbeat",
+            type=DURATION,
+            help="Dispatcher heartbeat period",
         ),
         field_list(
             f"{base}CAConfig.ExternalCAs",
             "--external-ca",
             type=ValueType("external-ca", parse_external_ca),
-            help="CA that signs certificates, protocol=cfssl,url=URL",
+            help="External certificate signing endpoint, as protocol=cfssl,url=URL",
         ),
         field_option(
-            f"{base}Raft.KeepOldSnapshots", "--max-snapshots", type=UINT, help="Number of additional snapshots to keep"
+            f"{base}Raft.KeepOldSnapshots",
+            "--max-snapshots",
+            type=UINT,
+            help="Number of additional Raft snapshots to keep",
         ),
         field_option(
             f"{base}Raft.SnapshotInterval",
             "--snapshot-interval",
             type=UINT,
-            help="Number of log entries between snapshots",
+            help="Number of log entries between Raft snapshots",
         ),
         field_option(
             f"{base}Orchestration.TaskHistoryRetentionLimit",
             "--task-history-limit",
             type=int,
-            help="Number of ended tasks to keep per slot",
+            help="Number of finished tasks to keep per slot",
         ),
     )
 
@@ -104,17 +115,15 @@ def swarm_spec_options(base: str) -> Decorator:
 def _node_options() -> Sequence[Decorator]:
     return (
         field_option(
-            "AdvertiseAddr", "--advertise-addr", help="Address that others reach this node by, ADDRESS|INTERFACE[:PORT]"
+            "AdvertiseAddr", "--advertise-addr", help="Address advertised to other nodes, as ADDRESS|INTERFACE[:PORT]"
         ),
         field_option(
             "Availability",
             "--availability",
             type=AVAILABILITY,
-            help="Whether the node takes tasks: active, pause or drain (default active)",
+            help="Availability of the node: active, pause or drain (default active)",
         ),
-        field_option(
-            "DataPathAddr", "--data-path-addr", help="Address or interface for the traffic between containers"
-        ),
+        field_option("DataPathAddr", "--data-path-addr", help="Address or interface to use for data path traffic"),
         field_option(
             "ListenAddr", "--listen-addr", default="0.0.0.0:2377", help="Address to listen on (default 0.0.0.0:2377)"
         ),
@@ -124,14 +133,14 @@ def _node_options() -> Sequence[Decorator]:
 @command(examples=["shoal swarm init --advertise-addr 192.168.1.10"])
 @option_group(*_node_options())
 @field_option(
-    "DataPathPort", "--data-path-port", type=UINT, help="UDP port for the traffic between containers (default 4789)"
+    "DataPathPort", "--data-path-port", type=UINT, help="UDP port to use for data path traffic (default 4789)"
 )
-@field_list("DefaultAddrPool", "--default-addr-pool", help="Address pool for the networks' subnets")
+@field_list("DefaultAddrPool", "--default-addr-pool", help="Default address pool for network subnets, in CIDR format")
 @field_option(
     "SubnetSize", "--default-addr-pool-mask-length", type=UINT, help="Prefix length of a network's subnet (default 24)"
 )
 @field_flag(
-    "ForceNewCluster", "--force-new-cluster", help="Continue with this node as the only manager, with its present state"
+    "ForceNewCluster", "--force-new-cluster", help="Create a new single-manager cluster from this node's current state"
 )
 @swarm_spec_options("Spec.")
 @root_ca_options("Spec.")
@@ -150,7 +159,7 @@ def init(session: Session, /, **_: object) -> None:
 
 @command(usage="HOST:PORT", examples=["shoal swarm join --token SWMTKN-1-… 192.168.1.10:2377"])
 @option_group(*_node_options())
-@field_option("JoinToken", "--token", help="Token of the swarm, which `shoal swarm join-token` shows on a manager")
+@field_option("JoinToken", "--token", help="Join token, as shown by `shoal swarm join-token` on a manager")
 @grammar.argument("remote", metavar="HOST:PORT")
 @grammar.pass_session
 def join(session: Session, /, remote: str, **_: object) -> None:
@@ -160,7 +169,9 @@ def join(session: Session, /, remote: str, **_: object) -> None:
 
 
 @command()
-@grammar.option("-f", "--force", is_flag=True, help="Also leave as a manager, although the swarm may lose its quorum")
+@grammar.option(
+    "-f", "--force", is_flag=True, help="Leave even if this node is a manager; the swarm may lose its quorum"
+)
 @grammar.pass_session
 def leave(session: Session, force: bool) -> None:
     session.client.post("/swarm/leave", force=force)
@@ -172,10 +183,12 @@ def leave(session: Session, force: bool) -> None:
 @grammar.option(
     "--volumes",
     type=grammar.Choice(["home", "any"]),
-    help="home: tasks of all services go where their volumes are; any: only those of `shoal up` do",
+    help="Which services are scheduled on their volumes' primary node: home (all) or any (only those deployed with `shoal up`)",
 )
 @field_flag(
-    "Rebalance", "--rebalance", help="Also move running tasks to nodes that join or come back (see node rebalance)"
+    "Rebalance",
+    "--rebalance",
+    help="Automatically move running tasks to new or recovered nodes (see `shoal node rebalance`)",
 )
 @labels_option("--web-labels")
 @grammar.pass_session
@@ -183,7 +196,7 @@ def update(session: Session, /, volumes: str | None, web_labels: str | None, **_
     changes, web = build_request_body(grammar.current_invocation()), route_labels_setting(web_labels)
     rebalance = changes.pop("Rebalance", None)
     if not changes and not volumes and rebalance is None and not web:
-        raise grammar.UsageError("nothing to update: give one of the flags")
+        raise grammar.UsageError("nothing to update: specify at least one option")
     if changes:
         update_swarm(session, changes)
     if volumes:

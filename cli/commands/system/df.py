@@ -18,7 +18,7 @@ from common.text.sizes import format_size
 
 @command(examples=["shoal system df", "shoal system df -v"])
 @list_format_option
-@grammar.option("-v", "--verbose", is_flag=True, help="Show each object")
+@grammar.option("-v", "--verbose", is_flag=True, help="Show detailed information on space usage")
 @grammar.pass_session
 def df(session: Session, form: str, verbose: bool) -> None:
     usage = session.client.get("/system/df")

@@ -21,8 +21,8 @@ FINDING_COLUMNS: Columns = {
     "Level": ("LEVEL", lambda one: one["level"]),
     "Node": ("NODE", lambda one: one["node"]),
     "Topic": ("TOPIC", lambda one: one["topic"]),
-    "Text": ("TEXT", lambda one: one["text"]),
-    "Next": ("NEXT", lambda one: one["next"]),
+    "Text": ("MESSAGE", lambda one: one["text"]),
+    "Next": ("NEXT STEP", lambda one: one["next"]),
 }
 _LEVEL_COLORS = {"error": "red", "warning": "yellow", "unknown": "magenta", "repaired": "green"}
 _MAX_LISTED_NODES = 5  # nodes listed per finding
@@ -33,14 +33,17 @@ _LEVEL_WIDTH = max(map(len, _LEVEL_COLORS))
 @grammar.option(
     "--repair",
     is_flag=True,
-    help="Repair what can safely be: the nodes' networks, and kernel settings that containers need",
+    help="Apply safe repairs to node networks and required kernel settings",
 )
 @list_format_option
 @grammar.pass_session
 def doctor(session: Session, repair: bool, form: str) -> None:
-    """Looks at time, disks, memory, firewalls, ports, programs, versions, certificates, managers, control groups, kernels, networks,
-    services, web addresses and the registry. The worst comes first, each with the next step. The exit code is 1 if there is an error,
-    and 0 otherwise, also with warnings and with what could not be looked at."""
+    """Checks clocks, disks, memory, firewalls, ports, required programs, versions, certificates, managers, cgroups, kernels,
+    networks, services, routes and the registry.
+
+    Findings are listed by severity, each with a suggested fix. Exits with 1 if there are errors; warnings and checks that could not
+    run do not affect the exit code.
+    """
     report = session.client.post(CHECKUP_PATH, {"Repair": repair})
     if form:
         print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
@@ -57,7 +60,7 @@ def format_doctor_report(report: dict[str, Any], *, colour: bool = False) -> Ite
     scope = f"{count} node{'' if count == 1 else 's'}"
     levels = [level for level, _, _ in groups]
     counts = [_format_count(levels.count(level), level) for level in _LEVEL_COLORS if level in levels]
-    yield f"Looked at {scope}: {', '.join(counts) or 'all is well'}."
+    yield f"Checked {scope}: {', '.join(counts) or 'no problems found'}."
 
 
 def format_findings(findings: list[dict[str, Any]], *, colour: bool = False) -> Iterator[str]:
@@ -73,7 +76,6 @@ def format_findings(findings: list[dict[str, Any]], *, colour: bool = False) -> 
 
 
 def _group_findings(findings: list[dict[str, Any]]) -> dict[tuple[str, str, str], list[str]]:
-    """Map each (level, text, next step) to the nodes that reported it."""
     groups: dict[tuple[str, str, str], list[str]] = {}
     for finding in findings:
         groups.setdefault((finding["level"], finding["text"], finding["next"]), []).append(finding["node"])

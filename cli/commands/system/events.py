@@ -24,13 +24,17 @@ AUDIT_PATH = "/shoal/v1/cluster/audit"
         "shoal events --audit --since 24h --until 0s -f type=service",
     ]
 )
-@filter_option("type=container, event=die, container=web, label=key; with --audit user=anna, type, event or name")
+@filter_option("type=container, event=die, container=web, label=key; with --audit: user, type, event or name")
 @list_format_option
 @grammar.option(
-    "--since", type=TIMESTAMP, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)"
+    "--since",
+    type=TIMESTAMP,
+    help="Show events since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m)",
 )
-@grammar.option("--until", type=TIMESTAMP, help="End of the time range")
-@grammar.option("--audit", is_flag=True, help="Show who changed what in the cluster, and from where")
+@grammar.option("--until", type=TIMESTAMP, help="Stream events until a timestamp or a relative time")
+@grammar.option(
+    "--audit", is_flag=True, help="Show the audit log: each change to the cluster, with its user and origin"
+)
 @grammar.pass_session
 def events(
     session: Session, filters: dict[str, list[str]], form: str, since: str | None, until: str | None, audit: bool
@@ -53,7 +57,6 @@ def _choose_formatter(form: str, plain: Callable[[dict[str, Any]], str]) -> Any:
 
 
 def format_event(event: dict[str, Any]) -> str:
-    """Format an event as one line: time, type, action, ID and attributes."""
     actor = event.get("Actor") or {}
     attributes = ", ".join(f"{k}={v}" for k, v in sorted((actor.get("Attributes") or {}).items()))
     text = f"{_format_event_time(event)} {event.get('Type', '')} {event.get('Action', '')} {actor.get('ID', '')}"
@@ -61,7 +64,6 @@ def format_event(event: dict[str, Any]) -> str:
 
 
 def format_audit_record(change: dict[str, Any]) -> str:
-    """Format an audit record as one line: time, user, origin and the changed objects."""
     timestamp = datetime.fromisoformat(change["Time"]).astimezone().isoformat(timespec="milliseconds")
     parts = [_format_object_change(obj) for obj in change["Objects"]]
     if change["More"]:

@@ -32,8 +32,8 @@ _NOT_FOUND_STATUSES = (404, 400, 406, 503)  # unknown name, or the node is not i
     examples=["shoal inspect web", "shoal inspect --type volume -f '{{.Mountpoint}}' data"],
 )
 @format_option
-@grammar.option("-s", "--size", "sizes", is_flag=True, help="Show the containers' sizes")
-@grammar.option("--type", "kind", type=grammar.Choice(list(_PATH_BUILDERS)), help="Look only for objects of this kind")
+@grammar.option("-s", "--size", "sizes", is_flag=True, help="Show total file sizes of containers")
+@grammar.option("--type", "kind", type=grammar.Choice(list(_PATH_BUILDERS)), help="Only inspect objects of this type")
 @names_argument("NAME|ID")
 @grammar.pass_session
 def inspect(session: Session, form: str, sizes: bool, kind: str | None, names: tuple[str, ...]) -> None:

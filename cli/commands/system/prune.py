@@ -15,9 +15,7 @@ from common.text.sizes import format_size
 
 
 @command(examples=["shoal system prune -f", "shoal system prune -af --volumes"])
-@grammar.option(
-    "-a", "--all", "everything", is_flag=True, help="Remove all unused images, not only those without a name"
-)
+@grammar.option("-a", "--all", "everything", is_flag=True, help="Remove all unused images, not just dangling ones")
 @filter_option("until=24h, label=key", "--filter")
 @force_option
 @grammar.option("--volumes", is_flag=True, help="Also remove anonymous volumes")

@@ -19,8 +19,7 @@ from cli.show.listing import Columns, print_list
 
 class ResourceKind(NamedTuple):
     """Describes how to search for one kind of resource.
-
-    `filter` is the list filter that finds its consumers. `there` builds the API path that checks whether the resource exists.
+    `filter` is the list filter that finds its consumers. `api_path` builds the path that checks whether the resource exists.
     """
 
     filter: str
@@ -44,14 +43,14 @@ _KINDS = {
     "port": ResourceKind("publish"),
 }
 _COLUMNS: Columns = {
-    "Used": ("USED", lambda user: user.used),
+    "Used": ("RESOURCE", lambda user: user.used),
     "Kind": ("KIND", lambda user: user.kind),
-    "Name": ("BY", lambda user: user.name),
+    "Name": ("USED BY", lambda user: user.name),
     "Node": ("NODE", lambda user: user.node),
 }
 
 _INCOMPLETE_SEARCH_NOTE = (
-    "Not looked at: containers outside of services on other nodes, unless they run with --managers-reach all"
+    "Note: standalone containers on other nodes are included only if those nodes run with --managers-reach all"
 )
 
 
@@ -59,19 +58,18 @@ _INCOMPLETE_SEARCH_NOTE = (
     usage="NAME|PORT",
     examples=["shoal who-uses db_password", "shoal who-uses 8080", "shoal who-uses --type image nginx:1.27"],
 )
-@grammar.option("--type", "kind", type=grammar.Choice([*_KINDS]), help="Look only for a thing of this kind")
+@grammar.option("--type", "kind", type=grammar.Choice([*_KINDS]), help="Only search for resources of this type")
 @list_format_option
 @quiet_option
 @name_argument("SECRET|CONFIG|NETWORK|VOLUME|IMAGE|PORT", "thing")
 @grammar.pass_session
 def who_uses(session: Session, thing: str, kind: str | None, form: str, quiet: bool) -> None:
-    """Shows the services and the containers outside of services that have it, and changes nothing. Stopped ones count, too, except for
-    ports."""
+    """Lists the services and standalone containers that use the resource. Stopped ones are included, except when searching for a port."""
     info = session.client.get("/info")
     by_kind = {k: [*_find_consumers(session.client, k, thing, info["Name"])] for k in _candidate_kinds(kind, thing)}
     kinds = [k for k, users in by_kind.items() if users or _resource_exists(session.client, k, thing)]
     if not kinds:
-        raise ApiError(404, f"no such {kind or 'thing'}: {thing}")
+        raise ApiError(404, f"no such {kind or 'resource'}: {thing}")
     users = sorted(user for k in kinds for user in by_kind[k])
     if users or form or quiet:
         print_list(users, _COLUMNS, [*_COLUMNS], form=form, quiet="Name" if quiet else "")

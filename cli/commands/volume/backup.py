@@ -24,10 +24,10 @@ key_file_option = grammar.option(
     "--key-file",
     default="",
     metavar="FILE",
-    help="File with the repository's key, if this node does not know it; - for standard input",
+    help="Read the repository key from a file, or - for STDIN, if this node does not have it",
 )
 on_node_option = grammar.option(
-    "--on", default="", metavar="NODE", help="Node that does the work (default: the one with the volume)"
+    "--on", default="", metavar="NODE", help="Node to run on (default: the node that holds the volume)"
 )
 
 
@@ -53,7 +53,7 @@ def _post_with_progress(session: Session, action: str, request: dict[str, Any], 
     "target",
     default="",
     metavar="TARGET",
-    help="Name of a target, folder of the node, or address as restic has it (default: that of the volume's plan)",
+    help="Target name, directory on the node, or restic repository (default: the target of the volume's backup schedule)",
 )
 @on_node_option
 @key_file_option
@@ -61,8 +61,10 @@ def _post_with_progress(session: Session, action: str, request: dict[str, Any], 
 @name_argument("VOLUME", "volume")
 @grammar.pass_session
 def backup(session: Session, volume: str, target: str, on: str, key_file: str, quiet: bool) -> None:
-    """Containers that write to the volume stand still for a moment, for 10 seconds at most. The first backup makes the repository, and
-    shows its key once."""
+    """Containers that write to the volume are paused for up to 10 seconds.
+
+    The first backup creates the repository and prints its key, which is shown only once.
+    """
     _post_with_progress(
         session, "backup", {"Volume": volume, "Target": target, "On": on, **read_key_field(key_file)}, quiet=quiet
     )
@@ -111,24 +113,28 @@ def _resolve_node_id(session: Session, name: str) -> str:
     ],
 )
 @grammar.option(
-    "--from", "target", default="", metavar="TARGET", help="Where the backups are (default: as the volume's plan says)"
+    "--from",
+    "target",
+    default="",
+    metavar="TARGET",
+    help="Backup target to restore from (default: the target of the volume's backup schedule)",
 )
-@grammar.option("--to", default="", metavar="NAME", help="Name of the new volume (default: as before)")
-@grammar.option("--set-aside", is_flag=True, help="Rename a volume that has this name already")
+@grammar.option("--to", default="", metavar="NAME", help="Name of the new volume (default: the original name)")
+@grammar.option("--set-aside", is_flag=True, help="If a volume with that name exists, rename it first")
 @grammar.option(
     "--at",
     default="",
     metavar="TIME",
-    help="As it was at this time, a date or a duration back from now (default: the newest)",
+    help="Point in time to restore, as a date or a duration before now (default: the latest backup)",
 )
 @grammar.option(
     "--node",
     default="",
     metavar="NODE",
-    help="Take a backup of this node (default: one by the volume's plan or of the node that restores, if there is any)",
+    help="Restore a backup taken on this node (default: prefer scheduled backups and those of the restoring node)",
 )
 @grammar.option(
-    "--on", default="", metavar="NODE", help="Node that gets the new volume (default: the one with the old one)"
+    "--on", default="", metavar="NODE", help="Node to create the volume on (default: the node that holds the original)"
 )
 @key_file_option
 @no_progress_option
@@ -146,7 +152,7 @@ def restore(
     key_file: str,
     quiet: bool,
 ) -> None:
-    """It never writes over a volume: it makes a new one."""
+    """Always creates a new volume and never overwrites an existing one."""
     request = {
         "Volume": volume,
         "Target": target,
@@ -161,11 +167,11 @@ def restore(
 
 
 @command(usage="TARGET", examples=["shoal volume check /mnt/backups", "shoal volume check --read-data offsite"])
-@grammar.option("--read-data", is_flag=True, help="Read all data too, which takes as long as fetching it")
+@grammar.option("--read-data", is_flag=True, help="Also verify all data, which takes as long as downloading it")
 @on_node_option
 @key_file_option
 @name_argument("TARGET", "target")
 @grammar.pass_session
 def check(session: Session, target: str, read_data: bool, on: str, key_file: str) -> None:
-    """Fails where something is missing or damaged."""
+    """Fails if any data is missing or corrupt."""
     _post_with_progress(session, "check", {"Target": target, "Data": read_data, "On": on, **read_key_field(key_file)})

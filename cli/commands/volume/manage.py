@@ -29,7 +29,7 @@ CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"
 )
 @field_option("Driver", "-d", "--driver", default="local", help="Driver (default local)")
 @field_list("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
-@field_list("DriverOpts", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Option of the driver: type, device, o")
+@field_list("DriverOpts", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Driver option: type, device or o")
 @grammar.argument("name", required=False, default="", metavar="[VOLUME]")
 @grammar.pass_session
 def create(session: Session, /, name: str, **_: object) -> None:
@@ -42,13 +42,13 @@ def create(session: Session, /, name: str, **_: object) -> None:
 @command(examples=["shoal volume ls -f dangling=true -q", "shoal volume ls --cluster"])
 @filter_option("dangling=true, driver=local, label=key, name=data")
 @list_format_option
-@grammar.option("-q", "--quiet", is_flag=True, help="Show names only")
-@grammar.option("--cluster", is_flag=True, help="Show the volumes of all nodes, with their homes")
+@grammar.option("-q", "--quiet", is_flag=True, help="Only show volume names")
+@grammar.option("--cluster", is_flag=True, help="Show volumes on all nodes, with their primary node")
 @grammar.pass_session
 def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool, cluster: bool) -> None:
     if cluster:
         if filters:
-            raise grammar.UsageError("--filter is for the volumes of one node: leave out --cluster")
+            raise grammar.UsageError("--filter cannot be combined with --cluster")
         rows = session.client.get(f"/{CLUSTER_VOLUMES_PATH}")
         visible = [
             name
@@ -71,9 +71,9 @@ def _usage_value(volume: dict[str, dict[str, int]], name: str) -> int:
 _REQUIRED_COLUMNS = ("Name", "Home", "Nodes", "Services")
 CLUSTER_COLUMNS: Columns = {
     "Name": ("VOLUME NAME", lambda v: v["Name"]),
-    "Home": ("HOME", lambda v: v["Home"]),
+    "Home": ("PRIMARY", lambda v: v["Home"]),
     "Size": ("SIZE", lambda v: format_size(v["Size"], 3) if v.get("Size") else ""),
-    "Copies": ("COPIES", lambda v: ", ".join(map(_format_replica, v.get("Copies") or ()))),
+    "Copies": ("REPLICAS", lambda v: ", ".join(map(_format_replica, v.get("Copies") or ()))),
     "Nodes": ("NODES", lambda v: ", ".join(map(_format_node, v["Nodes"]))),
     "Services": ("SERVICES", lambda v: ", ".join(v["Services"])),
     "Backup": ("BACKUP", lambda v: ", ".join(_backup_status(v))),
@@ -86,21 +86,21 @@ def _backup_status(volume: dict[str, Any]) -> Iterator[str]:
     if volume.get("BackedUp"):
         yield format_timestamp_age(volume["BackedUp"])
     if running := volume.get("Saving"):
-        yield f"now {running['Percent']} % (began {format_timestamp_age(running['Since'])})"
+        yield f"in progress: {running['Percent']}% (started {format_timestamp_age(running['Since'])})"
 
 
 def _format_replica(replica: dict[str, str]) -> str:
     """Format a replica's status, such as "node2 (40 seconds ago)"."""
     state = [] if replica["State"] == "ready" else [replica["State"]]
-    return f"{replica['Node']} ({', '.join([*state, format_timestamp_age(replica['Taken']) if replica['Taken'] else 'on its way'])})"
+    return f"{replica['Node']} ({', '.join([*state, format_timestamp_age(replica['Taken']) if replica['Taken'] else 'initial sync'])})"
 
 
 def _volume_notes(volume: dict[str, Any]) -> Iterator[str]:
-    """Yield notes about a move in progress, data left on a former primary, and errors."""
     if volume.get("Moving"):
-        yield f"moves to {volume['Moving']}"
+        yield f"moving to {volume['Moving']}"
     yield from (
-        f"data of an earlier home is on {stale['Node']}: {stale['Name']}" for stale in volume.get("Aside") or ()
+        f"data from a former primary is kept on {stale['Node']} as {stale['Name']}"
+        for stale in volume.get("Aside") or ()
     )
     yield from filter(None, (volume.get("Note"), volume.get("Trouble")))
 
@@ -129,8 +129,8 @@ def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
 
 
 @command(usage="VOLUME [VOLUME...]")
-@grammar.option("-f", "--force", is_flag=True, help="Do not fail if it does not exist")
-@grammar.option("--cluster", is_flag=True, help="Remove it from all nodes, with its copies")
+@grammar.option("-f", "--force", is_flag=True, help="Do not fail if the volume does not exist")
+@grammar.option("--cluster", is_flag=True, help="Remove the volume and its replicas from all nodes")
 @names_argument("VOLUME")
 @grammar.pass_session
 def rm(session: Session, force: bool, cluster: bool, names: tuple[str, ...]) -> None:
@@ -144,9 +144,7 @@ def rm(session: Session, force: bool, cluster: bool, names: tuple[str, ...]) -> 
 
 
 @command(examples=["shoal volume prune -af"])
-@grammar.option(
-    "-a", "--all", "everything", is_flag=True, help="Also remove volumes with a name, not only anonymous ones"
-)
+@grammar.option("-a", "--all", "everything", is_flag=True, help="Remove all unused volumes, not just anonymous ones")
 @filter_option("label=key", "--filter")
 @force_option
 @grammar.pass_session

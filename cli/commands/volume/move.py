@@ -20,13 +20,16 @@ POLL_INTERVAL = 0.5  # seconds
 
 
 @command(usage="VOLUME NODE", examples=["shoal volume move shop_data node3"])
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait until it is there")
+@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the move to complete")
 @name_argument("VOLUME")
 @grammar.argument("node", metavar="NODE")
 @grammar.pass_session
 def move(session: Session, name: str, node: str, detach: bool) -> None:
-    """Its data is copied while its services run. Then these stop for a moment, for the rest, and go on there. Their other volumes go
-    along. A move ends when you move the volume to where it is."""
+    """The data is copied while the services keep running.
+
+    The services then stop for the final sync and restart on the new node. Their other volumes move too. To cancel a move, move the
+    volume to its current node.
+    """
     session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "move"), {"Node": node})
     if detach:
         return
@@ -43,11 +46,11 @@ def move(session: Session, name: str, node: str, detach: bool) -> None:
 
 def _find_volume(session: Session, name: str) -> dict[str, Any]:
     matches = (volume for volume in session.client.get(f"/{CLUSTER_VOLUMES_PATH}") if volume["Name"] == name)
-    return next(matches, {"Home": "no node any more"})
+    return next(matches, {"Home": "no node (the volume was removed)"})
 
 
 def _describe_move_phase(volume: dict[str, Any]) -> str:
     if volume["Closed"]:
-        return f"its services wait for the rest to come to {volume['Moving']}"
+        return f"services are stopped for the final sync to {volume['Moving']}"
     error = f" ({volume['Trouble']})" if volume["Trouble"] else ""
-    return f"it is copied to {volume['Moving']}, while its services run{error}"
+    return f"copying to {volume['Moving']} while services keep running{error}"

@@ -23,9 +23,13 @@ from common.notation.pairs import collect_environment
     ],
 )
 @grammar.option(
-    "-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Variable for restic, as AWS_ACCESS_KEY_ID; repeatable"
+    "-e",
+    "--env",
+    multiple=True,
+    metavar="NAME[=VALUE]",
+    help="Environment variable for restic (e.g. AWS_ACCESS_KEY_ID); repeatable",
 )
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="File of such variables")
+@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read restic's environment variables from a file")
 @key_file_option
 @name_argument("NAME")
 @grammar.argument("repository", metavar="REPOSITORY")
@@ -33,7 +37,7 @@ from common.notation.pairs import collect_environment
 def add(
     session: Session, name: str, repository: str, env: tuple[str, ...], env_file: tuple[str, ...], key_file: str
 ) -> None:
-    """For all nodes of the cluster. It makes the repository, unless there is one, and shows its key this once."""
+    """The target is available on all nodes. If the repository does not exist, it is created and its key is shown once."""
     variables = collect_environment(env_file, env)
     response = session.client.post(
         f"{VOLUMES_PATH}/targets",
@@ -43,7 +47,7 @@ def add(
         grammar.echo(f"WARNING: this node cannot use the target yet: {response['Warning']}", err=True)
     if response["Key"]:
         grammar.echo(
-            "The repository's key follows. Keep it outside of the cluster: without it, nobody can read the backups.",
+            "Store this repository key outside the cluster. The backups cannot be read without it.",
             err=True,
         )
         print(response["Key"])
@@ -52,7 +56,7 @@ def add(
 COLUMNS: Columns = {
     "Name": ("NAME", lambda t: escape_controls(t["Name"])),
     "Repository": ("REPOSITORY", lambda t: escape_controls(t["Repository"])),
-    "Cluster": ("FOR", lambda t: "the cluster" if t["Cluster"] else "this node"),
+    "Cluster": ("SCOPE", lambda t: "the cluster" if t["Cluster"] else "this node"),
     "Env": ("VARIABLES", lambda t: escape_controls(", ".join(t["Env"]))),
 }
 
@@ -71,7 +75,7 @@ def ls(session: Session, form: str, quiet: bool) -> None:
 @names_argument("NAME")
 @grammar.pass_session
 def rm(session: Session, names: tuple[str, ...]) -> None:
-    """Note the key before: without it, nobody can read the backups."""
+    """Make sure that you have saved the repository key first. The backups cannot be read without it."""
     for_each_name(
         names, lambda target: session.client.delete(object_path(f"{VOLUMES_PATH.removeprefix('/')}/targets", target))
     )

@@ -9,7 +9,9 @@ import click
 
 from examples.lab.layout import DEFAULT_FOLDER, Folder
 
-HOSTS_HELP = "HOSTS are names and roles with commas: manager1 · manager1,worker2 · managers · workers · all."
+HOSTS_HELP = (
+    "HOSTS is a comma-separated list of host names and roles (managers, workers, all), such as manager1,worker2."
+)
 PASSTHROUGH_SETTINGS = {"ignore_unknown_options": True, "allow_interspersed_args": False}
 
 
@@ -35,19 +37,21 @@ class RootGroup(click.Group):
 
 
 @click.group(cls=RootGroup, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--name", default="default", show_default=True, help="Which lab; several can be up side by side")
+@click.option(
+    "--name", default="default", show_default=True, help="Name of the lab; several labs can run at the same time"
+)
 @click.option(
     "--dir",
     "parent",
     type=click.Path(path_type=Path),
     default=DEFAULT_FOLDER,
     show_default=True,
-    help="Folder of all labs",
+    help="Directory that holds all labs",
 )
 @click.pass_context
 def root(ctx: click.Context, name: str, parent: Path) -> None:
-    """A lab of many hosts on this machine, each with namespaces and a disk of its own, and faults on demand.
-
-    `lab up` makes it, `lab docker manager1 node ls` looks into it, `lab kill manager1` breaks it, `lab down` clears it away.
+    """Simulate many hosts on this machine, each with its own namespaces and disk, and inject faults.
+    Create a lab with `lab up`, inspect it with `lab docker manager1 node ls`, power off a host with `lab kill manager1`, and remove it
+    with `lab down`.
     """
     ctx.obj = Folder.named(name, parent)

@@ -9,7 +9,7 @@ from examples.lab.hosts import Lab
 from examples.lab.layout import Folder
 from examples.lab.links import OTHERS, parse_delay, parse_rate
 
-_one_way = click.option("--one-way", is_flag=True, help="Only from HOSTS to OTHERS")
+_one_way = click.option("--one-way", is_flag=True, help="Affect only traffic from HOSTS to OTHERS")
 _hosts = click.argument("hosts")
 _others = click.argument("others")
 
@@ -23,7 +23,7 @@ _others = click.argument("others")
 @click.argument("others", default=OTHERS)
 @click.pass_obj
 def cut(folder: Folder, hosts: str, others: str, one_way: bool) -> None:
-    """Let nothing through between HOSTS and OTHERS (all that are not HOSTS, by default)."""
+    """Block all traffic between HOSTS and OTHERS (default: all other hosts)."""
     Lab.open(folder).cut(hosts, others, one_way=one_way)
 
 
@@ -34,7 +34,7 @@ def cut(folder: Folder, hosts: str, others: str, one_way: bool) -> None:
 @click.argument("percent", type=float)
 @click.pass_obj
 def drop(folder: Folder, hosts: str, others: str, percent: float, one_way: bool) -> None:
-    """Lose PERCENT of the packets between HOSTS and OTHERS, at random. 0 loses none."""
+    """Drop PERCENT of the packets between HOSTS and OTHERS at random. Use 0 to stop."""
     Lab.open(folder).drop(hosts, others, percent, one_way=one_way)
 
 
@@ -45,7 +45,7 @@ def drop(folder: Folder, hosts: str, others: str, percent: float, one_way: bool)
 @click.argument("rate")
 @click.pass_obj
 def slow(folder: Folder, hosts: str, others: str, rate: str, one_way: bool) -> None:
-    """Let no more than RATE through from each of HOSTS to each of OTHERS, and back."""
+    """Limit the bandwidth of each link between HOSTS and OTHERS to RATE, in each direction."""
     Lab.open(folder).slow(hosts, others, parse_rate(rate), one_way=one_way)
 
 
@@ -56,7 +56,7 @@ def slow(folder: Folder, hosts: str, others: str, rate: str, one_way: bool) -> N
 @click.argument("time")
 @click.pass_obj
 def delay(folder: Folder, hosts: str, others: str, time: str, one_way: bool) -> None:
-    """Let packets between HOSTS and OTHERS take TIME longer, each way. 0 for no longer."""
+    """Add TIME of latency between HOSTS and OTHERS, in each direction. Use 0 to remove it."""
     Lab.open(folder).delay(hosts, others, parse_delay(time), one_way=one_way)
 
 
@@ -66,16 +66,16 @@ def delay(folder: Folder, hosts: str, others: str, time: str, one_way: bool) -> 
 @click.argument("others", default="all")
 @click.pass_obj
 def heal(folder: Folder, hosts: str, others: str, one_way: bool) -> None:
-    """Put the links between HOSTS and OTHERS in order again (all of them, by default)."""
+    """Clear the network faults between HOSTS and OTHERS (default: all hosts)."""
     Lab.open(folder).heal(hosts, others, one_way=one_way)
 
 
 @root.command(examples="lab fill manager1\nlab fill --leave 4096 worker1", epilog=HOSTS_HELP)
-@click.option("--leave", default=0, metavar="BYTES", help="How much stays free")
+@click.option("--leave", default=0, metavar="BYTES", help="Free space to leave")
 @_hosts
 @click.pass_obj
 def fill(folder: Folder, hosts: str, leave: int) -> None:
-    """Make the disks of HOSTS full, until `lab unfill`."""
+    """Fill the disks of HOSTS until `lab unfill`."""
     for host in Lab.open(folder).some(hosts):
         host.fill(leave)
 
@@ -84,6 +84,6 @@ def fill(folder: Folder, hosts: str, leave: int) -> None:
 @_hosts
 @click.pass_obj
 def unfill(folder: Folder, hosts: str) -> None:
-    """Give HOSTS their whole disks again."""
+    """Free the disk space that `lab fill` took from HOSTS."""
     for host in Lab.open(folder).some(hosts):
         host.unfill()

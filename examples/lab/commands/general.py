@@ -30,13 +30,19 @@ def _blueprint_options(command: Callable[..., None]) -> Callable[..., None]:
             type=click.Path(path_type=Path),
             default=image.CACHE,
             show_default=True,
-            help="With --vms: where their image is kept from one lab to the next, and their disks lie meanwhile",
+            help="Directory for the cached VM image and the VM disks (with --vms)",
         ),
-        click.option("--memory", default=320, show_default=True, metavar="MB", help="With --vms: memory of each"),
-        click.option("--vms", is_flag=True, help="Hosts are virtual machines (QEMU), with a kernel of their own"),
+        click.option(
+            "--memory", default=320, show_default=True, metavar="MB", help="Memory per virtual machine (with --vms)"
+        ),
+        click.option("--vms", is_flag=True, help="Run hosts as QEMU virtual machines, each with its own kernel"),
         click.option("--disk", default=1024, show_default=True, metavar="MB", help="Size of each host's disk"),
-        click.option("-w", "--workers", default=2, show_default=True, help="Hosts called worker1, worker2, …"),
-        click.option("-m", "--managers", default=3, show_default=True, help="Hosts called manager1, manager2, …"),
+        click.option(
+            "-w", "--workers", default=2, show_default=True, help="Number of workers, named worker1, worker2, …"
+        ),
+        click.option(
+            "-m", "--managers", default=3, show_default=True, help="Number of managers, named manager1, manager2, …"
+        ),
     ):
         command = option(command)
     return command
@@ -46,12 +52,16 @@ def _blueprint_options(command: Callable[..., None]) -> Callable[..., None]:
     examples="lab up\nlab up -m 1 -w 4\nlab up --vms -m 3 -w 2\nlab --name other up -m 5 -w 0 --no-cluster -- --log-level debug"
 )
 @_blueprint_options
-@click.option("--image/--no-image", "load", default=True, help="Build examples/hello, push and pull it")
-@click.option("--cluster/--no-cluster", "form", default=True, help="Make the hosts one cluster, or leave each its own")
+@click.option(
+    "--image/--no-image", "load", default=True, help="Build the examples/hello image and distribute it to all hosts"
+)
+@click.option(
+    "--cluster/--no-cluster", "form", default=True, help="Join the hosts into one cluster, or leave them standalone"
+)
 @click.argument("flags", nargs=-1)
 @click.pass_obj
 def up(folder: Folder, /, load: bool, form: bool, flags: tuple[str, ...], **size: Any) -> None:
-    """Make the lab, start a shoald on every host, and form a cluster. FLAGS are given to each shoald."""
+    """Create the lab, start shoald on every host, and form a cluster. FLAGS are passed to each shoald."""
     _print_status(_create_lab(folder, _blueprint(folder, **size, flags=list(flags)), load=load, form=form))
 
 
@@ -80,18 +90,17 @@ def _cluster(lab: Lab) -> Cluster[Host]:
 
 @root.command(examples="lab scenario\nlab scenario --keep\nlab scenario -m 5 -w 3 --replicas 20")
 @_blueprint_options
-@click.option("--replicas", default=6, show_default=True, help="Tasks of the service that is deployed")
-@click.option("--keep", is_flag=True, help="Leave the lab up, if it was put up for this")
+@click.option("--replicas", default=6, show_default=True, help="Number of replicas to deploy")
+@click.option("--keep", is_flag=True, help="Keep the lab running if this command created it")
 @click.pass_obj
 def scenario(folder: Folder, /, replicas: int, keep: bool, **size: Any) -> None:
-    """Deploy a service, kill the leader and a worker, and show how the cluster gets over it.
-
-    Runs on the lab that is up, with its cluster formed; else on one that it puts up and takes away again.
+    """Deploy a service, kill the leader and a worker, and show how the cluster recovers.
+    Uses the running lab, whose cluster must already be formed. If there is none, creates a temporary lab.
     """
     own = not folder.blueprint.exists()
     try:
         if own:
-            print_heading("Put up the lab")
+            print_heading("Create the lab")
             lab = _create_lab(folder, _blueprint(folder, **size, flags=[]), form=True)
         else:
             lab = Lab.open(folder)
@@ -104,14 +113,14 @@ def scenario(folder: Folder, /, replicas: int, keep: bool, **size: Any) -> None:
 @root.command(examples="lab down\nlab --name other down")
 @click.pass_obj
 def down(folder: Folder) -> None:
-    """End everything in the lab and leave the machine as it was."""
+    """Stop all hosts and remove the lab."""
     Lab.open(folder).down()
 
 
 @root.command(examples="lab status")
 @click.pass_obj
 def status(folder: Folder) -> None:
-    """Show the hosts, their disks, and what is wrong between them."""
+    """Show the hosts, their disk usage, and active network faults."""
     _print_status(Lab.open(folder))
 
 
@@ -129,8 +138,8 @@ def _print_status(lab: Lab) -> None:
 def _describe_fault(fault: Fault) -> str:
     parts = ["cut"] * fault.cut
     parts += [f"{fault.drop:g} % lost"] * bool(fault.drop)
-    parts += [f"at most {fault.rate} bit/s"] * bool(fault.rate)
-    parts += [f"{fault.delay:g} ms late"] * bool(fault.delay)
+    parts += [f"limited to {fault.rate} bit/s"] * bool(fault.rate)
+    parts += [f"{fault.delay:g} ms delay"] * bool(fault.delay)
     return ", ".join(parts)
 
 
@@ -142,7 +151,7 @@ def _describe_fault(fault: Fault) -> str:
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
 @click.pass_obj
 def enter(folder: Folder, host: str, command: tuple[str, ...]) -> None:
-    """Run a COMMAND (a shell by default) as a process of a host, or "outside" of all: on the bridge, at 10.77.0.1."""
+    """Run COMMAND (default: a shell) on a host. The host "outside" runs it on the bridge, at 10.77.0.1."""
     lab = Lab.open(folder)
     words = command or (os.environ.get("SHELL", "/bin/sh"),)
     _exec_command(lab.rack.command(*words) if host == "outside" else lab.host(host).command(*words))
@@ -153,7 +162,7 @@ def enter(folder: Folder, host: str, command: tuple[str, ...]) -> None:
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 @click.pass_obj
 def docker(folder: Folder, host: str, arguments: tuple[str, ...]) -> None:
-    """The docker command line against a host's daemon; files and the terminal are this machine's."""
+    """Run the docker CLI against a host's daemon, using this machine's files and terminal."""
     _exec_command(["docker", "-H", Lab.open(folder).host(host).url, *arguments])
 
 
@@ -164,17 +173,17 @@ def docker(folder: Folder, host: str, arguments: tuple[str, ...]) -> None:
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 @click.pass_obj
 def shoal(folder: Folder, host: str, arguments: tuple[str, ...]) -> None:
-    """The shoal command line against a host's daemon; files and the terminal are this machine's."""
+    """Run the shoal CLI against a host's daemon, using this machine's files and terminal."""
     _exec_command([sys.executable, "-m", "shoal", "-H", Lab.open(folder).host(host).url, *arguments])
 
 
 @root.command(examples="lab logs manager1\nlab logs -f manager1\nlab logs -n 100 managers", epilog=HOSTS_HELP)
-@click.option("-f", "--follow", is_flag=True, help="Go on with what comes")
-@click.option("-n", "--lines", default=20, show_default=True, help="How many of the last lines")
+@click.option("-f", "--follow", is_flag=True, help="Follow log output")
+@click.option("-n", "--lines", default=20, show_default=True, help="Number of lines to show from the end of the logs")
 @click.argument("hosts")
 @click.pass_obj
 def logs(folder: Folder, hosts: str, follow: bool, lines: int) -> None:
-    """Show the logs of hosts' shoalds; they outlive power cuts."""
+    """Show the shoald logs of HOSTS. Logs survive power cuts."""
     files = [str(host.log) for host in Lab.open(folder).some(hosts)]
     _exec_command(["tail", "-n", str(lines), *["-F"] * follow, *files])
 

@@ -13,7 +13,7 @@ from examples.lab.layout import Folder
 @click.argument("hosts")
 @click.pass_obj
 def start(folder: Folder, hosts: str) -> None:
-    """Boot HOSTS that are off, start their shoald where none runs, and wait until it answers."""
+    """Boot HOSTS and start shoald as needed, then wait until it responds."""
     lab = Lab.open(folder)
     lab.each(lambda host: host.start(), lab.some(hosts))
 
@@ -22,7 +22,7 @@ def start(folder: Folder, hosts: str) -> None:
 @click.argument("hosts")
 @click.pass_obj
 def stop(folder: Folder, hosts: str) -> None:
-    """End the shoald of HOSTS cleanly (SIGTERM); their containers run on."""
+    """Stop shoald on HOSTS gracefully (SIGTERM). Containers keep running."""
     lab = Lab.open(folder)
     lab.each(lambda host: host.stop(), lab.some(hosts))
 
@@ -31,7 +31,7 @@ def stop(folder: Folder, hosts: str) -> None:
 @click.argument("hosts")
 @click.pass_obj
 def restart(folder: Folder, hosts: str) -> None:
-    """End the shoald of HOSTS cleanly and start it again."""
+    """Restart shoald on HOSTS gracefully."""
     lab = Lab.open(folder)
     lab.each(lambda host: host.stop(), lab.some(hosts))
     lab.each(lambda host: host.start(), lab.some(hosts))
@@ -41,28 +41,28 @@ def restart(folder: Folder, hosts: str) -> None:
 @click.argument("hosts")
 @click.pass_obj
 def kill(folder: Folder, hosts: str) -> None:
-    """Cut the power of HOSTS: everything in them ends at once, only their disks stay. `lab start` boots them again."""
+    """Cut the power to HOSTS. All processes die immediately and only the disks remain. Use `lab start` to boot them again."""
     for host in Lab.open(folder).some(hosts):
         host.kill()
 
 
 @root.command("kill-daemon", examples="lab kill-daemon worker1\nlab kill-daemon --manager manager2", epilog=HOSTS_HELP)
-@click.option("--manager", is_flag=True, help="Only the manager child")
+@click.option("--manager", is_flag=True, help="Kill only the manager process")
 @click.argument("hosts")
 @click.pass_obj
 def kill_daemon(folder: Folder, hosts: str, manager: bool) -> None:
-    """Kill (SIGKILL) the shoald of HOSTS, or only its manager child; containers run on."""
+    """Kill shoald on HOSTS (SIGKILL), or only its manager process. Containers keep running."""
     for host in Lab.open(folder).some(hosts):
         host.kill_daemon("manager" if manager else "shoald")
 
 
 @root.command(examples="lab freeze worker1\nlab freeze --manager managers", epilog=HOSTS_HELP)
-@click.option("--manager", is_flag=True, help="Only the manager child, by SIGSTOP")
-@click.option("--shoald", is_flag=True, help="Only the node daemon, by SIGSTOP")
+@click.option("--manager", is_flag=True, help="Pause only the manager process (SIGSTOP)")
+@click.option("--shoald", is_flag=True, help="Pause only the node daemon (SIGSTOP)")
 @click.argument("hosts")
 @click.pass_obj
 def freeze(folder: Folder, hosts: str, manager: bool, shoald: bool) -> None:
-    """Let HOSTS stand still, with all containers, until `lab thaw`."""
+    """Pause HOSTS, including their containers, until `lab thaw`."""
     for host in Lab.open(folder).some(hosts):
         if shoald or not manager:
             host.freeze("shoald" if shoald else "all")
@@ -74,7 +74,7 @@ def freeze(folder: Folder, hosts: str, manager: bool, shoald: bool) -> None:
 @click.argument("hosts")
 @click.pass_obj
 def thaw(folder: Folder, hosts: str) -> None:
-    """Let HOSTS that were frozen go on."""
+    """Resume frozen HOSTS."""
     for host in Lab.open(folder).some(hosts):
         if host.init:
             host.thaw()

@@ -53,7 +53,7 @@ class VmHost(Host):
 
     @property
     def root(self) -> Path:
-        raise LabError(f"{self.name} is a virtual machine: its files are not to be seen from outside, use `lab enter`")
+        raise LabError(f"cannot access the files of virtual machine {self.name} from outside: use `lab enter`")
 
     @property
     def url(self) -> str:
@@ -63,7 +63,7 @@ class VmHost(Host):
     def command(self, *command: str) -> list[str]:
         self._require_init()
         wait_for_condition(
-            lambda: self._machine.has_booted() or self.init is None, f"{self.name} comes up", timeout=_BOOT_TIMEOUT
+            lambda: self._machine.has_booted() or self.init is None, f"{self.name} has booted", timeout=_BOOT_TIMEOUT
         )
         self._require_init()
         terminal = ["-t"] if len(command) == 1 and command[0].endswith("sh") and sys.stdin.isatty() else []
@@ -118,7 +118,7 @@ class VmHost(Host):
             (process for process in self.group.direct_processes() if "qemu" in "".join(process.cmdline()[:1])), None
         )
         if qemu is None:
-            raise LabError(f"{self.name} has ended at once: {self._machine.console_tail()}")
+            raise LabError(f"{self.name} exited immediately: {self._machine.console_tail()}")
         qemu.save(self.folder / "init.json")
         self.lab.wires.reapply()
 
@@ -140,13 +140,13 @@ class VmHost(Host):
             return self.init is None or (self._machine.has_booted() and self.answers())
 
         try:
-            wait_for_condition(is_up_or_exited, f"{self.name} answers", timeout=timeout, every=0.2)
+            wait_for_condition(is_up_or_exited, f"{self.name} responds", timeout=timeout, every=0.2)
         except LabError as error:
             raise LabError(
-                f"{error}; the ends of its console and its log:\n{self._machine.console_tail()}\n{self.tail()}"
+                f"{error}; last console and log lines:\n{self._machine.console_tail()}\n{self.tail()}"
             ) from None
         if self.init is None:
-            raise LabError(f"{self.name} has ended; its console ended so:\n{self._machine.console_tail()}")
+            raise LabError(f"{self.name} exited; last console lines:\n{self._machine.console_tail()}")
 
     def stop(self, timeout: float = 120) -> None:
         if self.state() == "running":

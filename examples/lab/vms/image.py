@@ -54,7 +54,6 @@ def missing_packages() -> list[str]:
 
 
 def find_cached_image(cache: Path = CACHE) -> VmImage | None:
-    """Return the cached image for this source tree, if there is one."""
     image = VmImage(cache / f"image-{_fingerprint()}")
     return image if image.folder.is_dir() else None
 
@@ -65,7 +64,7 @@ def ensure_image(cache: Path = CACHE) -> VmImage:
         return image
     if packages := missing_packages():
         raise LabError(
-            f"virtual machines need Debian packages: apt-get install --no-install-recommends {' '.join(packages)}"
+            f"virtual machines require additional packages: run apt-get install --no-install-recommends {' '.join(packages)}"
         )
     cache.mkdir(parents=True, exist_ok=True)
     for old in (*cache.glob("image-*"), *cache.glob("new-*")):
@@ -151,7 +150,6 @@ def _add_python(tree: Path) -> None:
 
 
 def add_ssh_keys(image: VmImage, tree: Path) -> None:
-    """Generate the SSH client key and host key."""
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "lab", "-f", str(image.key))
     ssh = tree / "etc/ssh"
     for other in ssh.glob("ssh_host_*"):

@@ -44,7 +44,7 @@ def new_root(config: CAConfig, vault: Vault) -> RootCA:
     supplied = config.signing_ca_cert or next((ca.ca_cert for ca in config.external_cas if ca.ca_cert), "")
     if not supplied:
         if config.signing_ca_key or config.external_cas:
-            raise InvalidArgument("the root's certificate is missing: give it too, by --ca-cert or cacert=FILE")
+            raise InvalidArgument("root CA certificate is missing: pass it with --ca-cert or cacert=FILE")
         certificate, key = generate_root()
         return seal_root(certificate, key, vault)
     certificate = validate_root(supplied, config.signing_ca_key)
@@ -52,7 +52,7 @@ def new_root(config: CAConfig, vault: Vault) -> RootCA:
         return seal_root(certificate, config.signing_ca_key, vault)
     if not external_cas_for_root(config, certificate):
         raise InvalidArgument(
-            "a CA certificate needs its key (--ca-key), or an external CA that has it (--external-ca)"
+            "a CA certificate requires its key (--ca-key) or an external CA that holds the key (--external-ca)"
         )
     return RootCA(certificate=certificate)
 
@@ -76,7 +76,6 @@ def storable_ca_config(config: CAConfig, root: RootCA) -> CAConfig:
 
 
 def external_cas_for_root(config: CAConfig, root: str) -> list[ExternalCA]:
-    """Return the external CAs that sign for the PEM certificate `root`."""
     return [ca for ca in config.external_cas if is_same_certificate(ca.ca_cert or root, root)]
 
 
@@ -120,7 +119,7 @@ async def issue_certificate(
         return await sign_with_external_ca(external, root.certificate, csr, node, names) + root.cross_signed
     if not root.sealed_key:
         raise Unavailable(
-            "no external CA signs by this cluster's root certificate: give one by `swarm update --external-ca`"
+            "no external CA is configured for the cluster's root certificate: add one with `swarm update --external-ca`"
         )
     from manager.auth.ca.certificates import sign_csr
 

@@ -73,7 +73,7 @@ class PeerAuthorizer:
             return await handler(request)
         peer = peer_from_request(request)
         if peer is None:
-            raise Unauthorized("a node's certificate is needed here: this port is for the nodes of the cluster")
+            raise Unauthorized("node certificate required: this port serves only cluster nodes")
         await self._authorize(peer, path)
         request[PEER_KEY] = peer
         with self._track_request(request, peer, path):
@@ -102,17 +102,17 @@ class PeerAuthorizer:
     def _denial_reason(self, peer: Peer, path: str) -> str | None:
         """Return the reason to deny the peer according to the local view, or None."""
         if peer.cluster_id != self._cluster_id:
-            return f"node {peer.node_id} is of another cluster"
+            return f"node {peer.node_id} belongs to another cluster"
         view = self._store.view()
         node = view.get(Node, peer.node_id)
         if path in RAFT_PATHS and peer.role == "manager" and self._may_be_new_manager(peer, node):
             return None
         if node is None:
-            return f"node {peer.node_id} is not in this cluster any more: it was removed. Let it leave and join again"
+            return f"node {peer.node_id} has been removed from this cluster: run `swarm leave` on it, then join again"
         if path == RENEW_PATH and peer.role == LOCKED_ROLE:
             return f"node {peer.node_id} is locked: unlock it"
         if path not in NODE_PATHS and (peer.role != "manager" or removal.effective_role(node) != "manager"):
-            return f"node {peer.node_id} is not a manager: only managers may do this"
+            return f"node {peer.node_id} is not a manager: this operation requires the manager role"
         return None
 
     def _may_be_new_manager(self, peer: Peer, node: Node | None) -> bool:
@@ -146,11 +146,12 @@ def check_node_identity(request: web.Request, node_id: str) -> None:
     """Raise Forbidden if a node acts for another node. The local node on the UNIX socket is exempt."""
     peer = request.get(PEER_KEY)
     if peer is not None and peer.node_id != node_id:
-        raise Forbidden(f"node {peer.node_id} cannot ask for node {node_id}", ("node", peer.node_id))
+        raise Forbidden(
+            f"node {peer.node_id} is not allowed to act on behalf of node {node_id}", ("node", peer.node_id)
+        )
 
 
 def _may_revoke_access(change: ObjectChange) -> bool:
-    """Return whether a node was removed or its role changed."""
     before, after = change.before, change.after
     if not isinstance(before, Node):
         return False

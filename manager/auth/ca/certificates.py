@@ -75,18 +75,15 @@ def csr_key(csr: str) -> ec.EllipticCurvePublicKey:
         request = x509.load_pem_x509_csr(csr.encode())
         valid, key = request.is_signature_valid, request.public_key()
     except ValueError:
-        raise InvalidArgument(
-            "invalid certificate request: a PEM text with BEGIN CERTIFICATE REQUEST is needed"
-        ) from None
+        raise InvalidArgument("invalid certificate request: expected a PEM block of type CERTIFICATE REQUEST") from None
     if not valid:
-        raise InvalidArgument("invalid certificate request: it is not signed by the key it asks for")
+        raise InvalidArgument("invalid certificate request: the signature does not match its public key")
     if not isinstance(key, ec.EllipticCurvePublicKey) or key.key_size < 256:
-        raise InvalidArgument("invalid certificate request: an ECDSA key of 256 bits or more is needed")
+        raise InvalidArgument("invalid certificate request: an ECDSA key of at least 256 bits is required")
     return key
 
 
 def matches_csr(chain: str, csr: str) -> bool:
-    """Return whether the leaf certificate is for the CSR's key."""
     return public_key_to_der(public_key(load_certificate(chain))) == public_key_to_der(csr_key(csr))
 
 
@@ -108,7 +105,6 @@ def has_exact_names(chain: str, names: Iterable[str]) -> bool:
 
 
 def is_usable_leaf(chain: str) -> bool:
-    """Return whether the leaf certificate is unexpired and is not a CA."""
     leaf = load_certificate(chain)
     return leaf.not_valid_after_utc > datetime.now(UTC) and not is_ca(leaf)
 
@@ -127,7 +123,7 @@ def check_chain(chain: str, roots: str) -> None:
     while not any(is_issued_by(current, root) for root in trusted):
         issuer = next((other for other in intermediates if is_issued_by(current, other)), None)
         if issuer is None:
-            raise Forbidden("the certificate does not come from this cluster's root")
+            raise Forbidden("certificate was not issued by this cluster's root CA")
         intermediates.remove(issuer)
         current = issuer
 

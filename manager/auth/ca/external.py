@@ -51,7 +51,7 @@ async def sign_with_external_ca(
             reasons.append(f"{ca.url}: {describe_request_error(error)}")
         except ShoalError as error:
             reasons.append(f"{ca.url}: {error.message}")
-    raise Unavailable(f"no external CA signed the certificate of node {node.node_id}: {'; '.join(reasons)}")
+    raise Unavailable(f"failed to get a certificate for node {node.node_id} from an external CA: {'; '.join(reasons)}")
 
 
 def encode_sign_request(csr: str, node: Peer, names: Sequence[str] = ()) -> bytes:
@@ -71,7 +71,7 @@ async def _post_sign_request(ca: ExternalCA, root: str, data: bytes) -> str:
         session.post(ca.url, data=data, headers=headers, allow_redirects=False) as response,
     ):
         body = msgspec.json.decode(
-            await read_bounded(response.content, MAX_RESPONSE_BYTES, "its answer"), type=_SignResponse
+            await read_bounded(response.content, MAX_RESPONSE_BYTES, "the response"), type=_SignResponse
         )
     if not body.success or body.result is None:
         raise Unavailable("; ".join(error.message for error in body.errors or []) or f"status {response.status}")
@@ -90,22 +90,22 @@ def _verify_issued_certificate(chain: str, root: str, csr: str, node: Peer, name
     )
 
     if not matches_csr(chain, csr):
-        raise Unavailable("its certificate is for another key")
+        raise Unavailable("issued certificate does not match the requested key")
     if certificate_identity(chain) != node:
         raise Unavailable(
-            f"its certificate is for {certificate_identity(chain)}, not {node}: the external CA must sign the subject that it is given"
+            f"issued certificate is for {certificate_identity(chain)}, not {node}: the external CA must preserve the requested subject"
         )
     if not has_exact_names(chain, expected := [*host_names(node), *names]):
         raise Unavailable(
-            f"its certificate is not for the host names {', '.join(expected)} alone: the external CA must sign those that it is given"
+            f"issued certificate must have exactly the hostnames {', '.join(expected)}: the external CA must preserve the requested names"
         )
     if not is_usable_leaf(chain):
         raise Unavailable(
-            "its certificate has ended already, or is a CA's: the external CA must sign nodes' certificates"
+            "issued certificate is expired or is a CA certificate: the external CA must issue valid leaf certificates"
         )
     if node.role == USER_OU and allows_server_auth(chain):
         raise Unavailable(
-            f"its certificate is for servers too, which a user's must not be: give the external CA a profile {CLIENT_PROFILE!r} with the "
-            'usage "client auth" alone, or use --token'
+            f"issued user certificate must not allow server authentication: add a profile {CLIENT_PROFILE!r} with "
+            "only the usage 'client auth' to the external CA, or use --token"
         )
     check_chain(chain, root)

@@ -27,7 +27,6 @@ def effective_role(node: Node) -> str:
 
 
 def node_removal_changes(view: View, *nodes: Node) -> list[Change]:
-    """Return the changes that delete the nodes and revoke their access."""
     cluster = next(iter(view.all(Cluster)), None)
     for node in nodes:
         cluster = cluster and _record_removal(cluster, node, view.now)

@@ -40,13 +40,13 @@ def validate_root(pem: str, key: str = "") -> str:
     """Validate a user-supplied root and return it as normalized PEM. Raises InvalidArgument if it is invalid or `key` does not match."""
     root = load_certificate(pem)
     if root.subject != root.issuer or not is_ca(root) or not is_issued_by(root, root):
-        raise InvalidArgument("invalid CA certificate: a root is needed, signed by itself and with CA:TRUE")
+        raise InvalidArgument("invalid CA certificate: it must be a self-signed root with CA:TRUE")
     if not root.not_valid_before_utc <= datetime.now(UTC) < root.not_valid_after_utc:
         raise InvalidArgument(
-            f"invalid CA certificate: it is valid from {root.not_valid_before_utc:%F %T} to {root.not_valid_after_utc:%F %T} UTC only"
+            f"invalid CA certificate: it is only valid from {root.not_valid_before_utc:%F %T} to {root.not_valid_after_utc:%F %T} UTC"
         )
     if key and public_key_to_der(load_private_key(key).public_key()) != public_key_to_der(public_key(root)):
-        raise InvalidArgument("invalid CA key: it is not the key of the CA certificate")
+        raise InvalidArgument("invalid CA key: it does not match the CA certificate")
     return certificate_to_pem(root)
 
 

@@ -70,8 +70,8 @@ def _apply_rotation_request(cluster: Cluster, config: CAConfig, vault: Vault) ->
         return _revert_rotation(cluster, vault)
     if rotation is not None and rotation.issuing:
         raise Conflict(
-            "a change of the root CA is under way: wait until it is over (`swarm ca` waits for it), remove the nodes that are gone "
-            "for good (`node rm`), or return to the present root by `swarm ca --rotate --ca-cert`"
+            "a root CA rotation is in progress: wait for it with `swarm ca`, remove permanently lost nodes with "
+            "`node rm`, or revert to the current root with `swarm ca --rotate --ca-cert`"
         )
     others = [
         ca for ca in config.external_cas if not ca.ca_cert or not is_same_certificate(ca.ca_cert, current.certificate)
@@ -84,9 +84,7 @@ def start_rotation(cluster: Cluster, root: RootCA, vault: Vault) -> Cluster:
     current = cluster.root_ca
     assert current is not None
     if Certificate.from_pem(current.certificate).subject == Certificate.from_pem(root.certificate).subject:
-        raise InvalidArgument(
-            "invalid CA certificate: the present root has the same subject: give the new one a different subject"
-        )
+        raise InvalidArgument("invalid CA certificate: its subject must differ from that of the current root")
     trust, rotation = root.certificate + current.certificate, RootRotation(root=_cross_signed(root, current, vault))
     return replace(cluster, root_rotation=rotation, tls_info=build_tls_info(trust, current))
 
@@ -170,8 +168,8 @@ def _check_external_cas(cluster: Cluster) -> None:
     for ca in config.external_cas:
         if ca not in used:
             raise InvalidArgument(
-                f"the external CA {ca.url} has another root certificate than the cluster: `swarm ca --rotate` with --ca-cert and "
-                "--external-ca changes to it"
+                f"external CA {ca.url} does not use the cluster's root certificate: to switch to its root, run "
+                "`swarm ca --rotate` with --ca-cert and --external-ca"
             )
 
 

@@ -19,7 +19,6 @@ JOIN_ROLES = ("worker", "manager")
 
 
 def rotate_join_secrets(secrets: JoinSecrets, vault: Vault, *roles: str) -> JoinSecrets:
-    """Return `secrets` with new values for the given roles."""
     return replace(secrets, **{role: vault.seal(join_secret_seal_id(role), object_id().encode()) for role in roles})
 
 

@@ -33,7 +33,7 @@ def verify_id_token(token: str, keys: PyJWKSet, issuer: str, client: str, nonce:
     key_id = signing_key_id(token)
     matching = [key for key in keys if key_id is None or key.key_id == key_id]
     if len(matching) != 1:
-        raise Unauthorized("the provider's token is signed by a key that the provider does not name")
+        raise Unauthorized("invalid ID token: it is signed with an unknown key")
     try:
         claims = jwt.decode(
             token,
@@ -52,11 +52,11 @@ def verify_id_token(token: str, keys: PyJWKSet, issuer: str, client: str, nonce:
         raise _invalid_token_error(error) from None
     multi_audience = isinstance(claims["aud"], list) and len(claims["aud"]) > 1
     if claims.get("azp", None if multi_audience else client) != client:
-        raise Unauthorized("the provider's token is for another client")
+        raise Unauthorized("invalid ID token: it was issued to another client")
     if nonce is not None and not (nonce and hmac.compare_digest(str(claims.get("nonce", "")).encode(), nonce.encode())):
-        raise Unauthorized("the provider's token is of another sign-in: begin again")
+        raise Unauthorized("invalid ID token: the nonce does not match; sign in again")
     return claims
 
 
 def _invalid_token_error(error: Exception) -> Unauthorized:
-    return Unauthorized(f"the provider's token is not valid: {error}")
+    return Unauthorized(f"invalid ID token: {error}")

@@ -86,7 +86,7 @@ class OidcProvider:
             grant_type="authorization_code", code=code, code_verifier=verifier, redirect_uri=redirect
         )
         if not tokens.id_token:
-            raise Unauthorized("the provider gave no ID token: its client has to be one for OpenID Connect")
+            raise Unauthorized("OIDC provider returned no ID token: configure the client for OpenID Connect")
         return await self._build_identity(tokens, await self._verify_claims(tokens.id_token, nonce))
 
     async def refresh_identity(self, refresh: str, subject: str) -> OidcIdentity:
@@ -94,7 +94,7 @@ class OidcProvider:
         tokens = await self._request_tokens(grant_type="refresh_token", refresh_token=refresh)
         claims = await self._verify_claims(tokens.id_token) if tokens.id_token else {"sub": subject}
         if claims["sub"] != subject:
-            raise Unauthorized("the provider's token is about somebody else")
+            raise Unauthorized("invalid ID token: it was issued for another user")
         identity = await self._build_identity(tokens, claims)
         return identity if identity.refresh else identity._replace(refresh=refresh)
 
@@ -108,7 +108,7 @@ class OidcProvider:
                 await self._request("GET", discovery.userinfo_endpoint, headers=headers), dict[str, Any]
             )
             if userinfo.get("sub") != claims["sub"]:
-                raise Unauthorized("the provider's answers are about different people")
+                raise Unauthorized("OIDC provider's userinfo response does not match the subject of the ID token")
             claims = {**userinfo, **claims}
         groups = claims.get(self._settings.oidc_groups_claim) or []
         name = claims.get(self._settings.oidc_name_claim) or claims.get("email") or claims["sub"]
@@ -126,7 +126,9 @@ class OidcProvider:
                 body = await self._request("GET", f"{self.issuer.rstrip('/')}/.well-known/openid-configuration")
                 discovery = _decode_response(body, DiscoveryDocument)
                 if discovery.issuer != self.issuer:
-                    raise Unavailable(f"the provider calls itself {discovery.issuer}, and not {self.issuer}: set it so")
+                    raise Unavailable(
+                        f"OIDC provider reports issuer {discovery.issuer}, not {self.issuer}: configure that issuer instead"
+                    )
                 self._discovery, self._discovery_fetched_at = discovery, time.monotonic()
             return self._discovery
 
@@ -142,7 +144,7 @@ class OidcProvider:
                 try:
                     self._keys = PyJWKSet.from_json((await self._request("GET", discovery.jwks_uri)).decode())
                 except (PyJWTError, AttributeError) as error:
-                    raise Unavailable(f"the provider's keys cannot be used: {error}") from None
+                    raise Unavailable(f"invalid signing keys from the OIDC provider: {error}") from None
                 self._keys_fetched_at = time.monotonic()
             return self._keys
 
@@ -166,29 +168,26 @@ class OidcProvider:
         try:
             url = URL(address)
             if url.scheme != "https" and not is_loopback(url.authority):
-                raise Unavailable(
-                    f"the provider's address {url.with_query(None)} has no TLS: it has to begin with https://"
-                )
+                raise Unavailable(f"OIDC provider URL {url.with_query(None)} must use https://")
             connector = aiohttp.TCPConnector(ssl=tls_trust.system_client_context())
             timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT)
             async with (
                 aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
                 session.request(method, url, allow_redirects=False, **options) as response,
             ):
-                body = await http.read_bounded(response.content, _MAX_RESPONSE_BYTES, "the provider's answer")
+                body = await http.read_bounded(response.content, _MAX_RESPONSE_BYTES, "the OIDC provider's response")
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            raise Unavailable(f"the provider {self.issuer} does not answer: {describe_request_error(error)}") from None
+            raise Unavailable(f"OIDC provider {self.issuer} is unreachable: {describe_request_error(error)}") from None
         if response.status == 200:
             return body
         raise _parse_error(response.status, body)
 
 
 def _decode_response(body: bytes, kind: type[T]) -> T:
-    """Decode a JSON response. Raises Unavailable."""
     try:
         return msgspec.json.decode(body, type=kind)
     except msgspec.MsgspecError as error:
-        raise Unavailable(f"the provider's answer cannot be read: {error}") from None
+        raise Unavailable(f"invalid response from the OIDC provider: {error}") from None
 
 
 def _parse_error(status: int, body: bytes) -> ShoalError:
@@ -201,7 +200,7 @@ def _parse_error(status: int, body: bytes) -> ShoalError:
     message = f"{code}: {fields['error_description']}" if fields.get("error_description") else code
     sanitized = sanitize_line(message)[:_MAX_ERROR_LENGTH]
     kind = Unauthorized if code == "invalid_grant" else Unavailable
-    return kind(f"the provider refuses ({sanitized})")
+    return kind(f"OIDC provider rejected the request ({sanitized})")
 
 
 def _read_client_secret(file: str) -> str:
@@ -209,4 +208,4 @@ def _read_client_secret(file: str) -> str:
     try:
         return read_text(file).strip() if file else ""
     except (OSError, ValueError) as error:
-        raise Unavailable(f"the client's secret in {file} cannot be read: {error}") from None
+        raise Unavailable(f"failed to read the OIDC client secret from {file}: {error}") from None

@@ -49,10 +49,10 @@ class Autoscaler:
             await self._store.commit([Put(service)], leading=True)
             status, name = service.scaling or ScalingStatus(), service.spec.name
             if status.trouble:
-                log.warning("the load of a service is not known", service=name, reason=status.trouble)
+                log.warning("failed to collect autoscaling metrics", service=name, reason=status.trouble)
             else:
                 log.info(
-                    "a service follows its load",
+                    "autoscaled service",
                     service=name,
                     tasks=desired_replicas(service.spec.mode),
                     reason=status.why,

@@ -19,7 +19,6 @@ RECENT_REQUEST_WINDOW = 15.0  # seconds; slightly longer than the poll interval
 
 
 def autoscaled_services(view: View) -> Iterator[Service]:
-    """Return the services that have an autoscale rule and are neither stopped nor being deleted."""
     return (s for s in view.all(Service) if s.spec.autoscale and not (s.stopped or s.pending_delete))
 
 
@@ -30,10 +29,7 @@ def current_tasks(view: View, service: Service) -> list[Task]:
 
 
 def is_task_serving(view: View, task: Task) -> bool:
-    """Return whether the task is serving.
-
-    An unhealthy task counts as starting during STARTUP_GRACE_PERIOD, and as overloaded after that.
-    """
+    """An unhealthy task counts as starting during STARTUP_GRACE_PERIOD, and as overloaded but serving after that."""
     status = task.status
     return status.state is TaskState.RUNNING and (
         status.healthy or view.now - (status.up_since or EPOCH) >= STARTUP_GRACE_PERIOD
@@ -41,7 +37,6 @@ def is_task_serving(view: View, task: Task) -> bool:
 
 
 def supports_load_reports(view: View, node_id: str) -> bool:
-    """Return whether the node's release reports task load."""
     node = view.get(Node, node_id)
     return node is not None and AUTOSCALE in node.description.task_fields
 
@@ -97,14 +92,14 @@ def metrics_error(
     unreported = {task.node_id for task in tasks if is_task_serving(view, task) and task.node_id not in reports}
     nodes = sorted(filter(None, (view.get(Node, id) for id in unreported)), key=node_name)
     if outdated := [node_name(node) for node in nodes if not supports_load_reports(view, node.id)]:
-        return f"{', '.join(outdated)}: of an earlier release, which does not say what tasks use: upgrade it"
+        return f"{', '.join(outdated)}: older release that does not report task metrics; upgrade required"
     if nodes:
-        return f"{', '.join(map(node_name, nodes))}: does not say what its tasks use"
+        return f"{', '.join(map(node_name, nodes))}: no task metrics received"
     rule = service.spec.autoscale
     if rule is None or not rule.url:
         return ""
     if is_per_task_metric(rule):
         results = [metrics[task.id] for task in tasks if task.id in metrics]
         return next((f"{rule.url}: {result}" for result in results if isinstance(result, str)), "")
-    result = metrics.get(service.id, "no task on the service's networks runs that could ask")
+    result = metrics.get(service.id, "no running task on the service's networks can fetch the metric")
     return f"{rule.url}: {result}" if isinstance(result, str) else ""

@@ -46,7 +46,7 @@ def recommend_replicas(
     targets = {name: target for name, target in targets.items() if target}
     proposals = []
     if is_shared and metric is not None:
-        reason = f"{rule.metric or rule.url} at {metric:g}, wanted {rule.per_task:g} for each task"
+        reason = f"{rule.metric or rule.url} at {metric:g}, target {rule.per_task:g} per task"
         proposals.append(Recommendation(now, replicas_for_total(count, metric / rule.per_task), reason))
         if not count or not (metric or rule.min):
             return proposals[0]  # the other metrics cannot show whether there is any work
@@ -69,18 +69,18 @@ def apply_scale_to_zero(
     `has_requests` is whether there were recent requests, or None if that is unknown.
     """
     if has_requests is False:
-        return proposal if rule.url else Recommendation(now, 0, "no requests to its web address")
+        return proposal if rule.url else Recommendation(now, 0, "no recent web requests")
     if proposal and proposal.tasks:
         return proposal
     if has_requests and (proposal or not count):
-        return Recommendation(now, 1, "a request to its web address")
+        return Recommendation(now, 1, "web request received")
     return Recommendation(now, count)
 
 
 def _format_reason(rule: Autoscale, name: str, average: float, target: float) -> str:
     if name == CUSTOM_METRIC:
-        return f"{rule.metric or rule.url} at {average:g} for each task, wanted {target:g}"
-    return f"{name} at {average:.0f}%, wanted {target}%"
+        return f"{rule.metric or rule.url} at {average:g} per task, target {target:g}"
+    return f"{name} at {average:.0f}%, target {target}%"
 
 
 def replicas_for_total(count: int, needed: float) -> int:

@@ -13,7 +13,7 @@ TxtRecord = tuple[str, str]  # (name, value)
 
 
 class AcmeError(Unavailable):
-    """An ACME operation failed. `names` are the hostnames that failed validation, and `until` is the earliest time to retry."""
+    """An ACME operation failed. `failed_names` are the hostnames that failed validation."""
 
     def __init__(self, text: str, names: Sequence[str] = (), until: datetime | None = None) -> None:
         super().__init__(text)

@@ -82,9 +82,9 @@ def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
         except messages.Error as error:
             raise _convert_problem(error) from None
         except errors.TimeoutError:
-            raise AcmeError("the authority did not look at all names in time") from None
+            raise AcmeError("ACME validation timed out") from None
         except (errors.Error, requests.RequestException, ValueError) as error:
-            raise AcmeError(f"the authority does not answer as it should: {describe_request_error(error)}") from None
+            raise AcmeError(f"ACME request failed: {describe_request_error(error)}") from None
 
 
 def _convert_problem(error: messages.Error) -> AcmeError:
@@ -92,7 +92,7 @@ def _convert_problem(error: messages.Error) -> AcmeError:
     names = [problem.identifier.value for problem in error.subproblems or () if problem.identifier]
     match = _RETRY_AFTER_PATTERN.search(detail)
     retry_after = datetime.fromisoformat(f"{match[1]}T{match[2]}+00:00") if match else None
-    return AcmeError(f"the authority refuses: {detail}", names, retry_after)
+    return AcmeError(f"the CA rejected the request: {detail}", names, retry_after)
 
 
 def _convert_validation_error(error: errors.ValidationError) -> AcmeError:
@@ -103,7 +103,7 @@ def _convert_validation_error(error: errors.ValidationError) -> AcmeError:
         if challenge.error is not None
     }
     return AcmeError(
-        "; ".join(f"{name} could not be proved: {reason}" for name, reason in failures.items()), [*failures]
+        "; ".join(f"ACME challenge failed for {name}: {reason}" for name, reason in failures.items()), [*failures]
     )
 
 
@@ -160,7 +160,11 @@ def _select_challenge(authz: messages.AuthorizationResource, *, dns: bool) -> me
     selected = next((challenge for challenge in authz.body.challenges if isinstance(challenge.chall, kind)), None)
     if selected is None:
         name = f"{'*.' if authz.body.wildcard else ''}{authz.body.identifier.value}"
-        raise AcmeError(f"{name} can be proved by DNS alone: `shoal web update --dns` says how", [name])
+        raise AcmeError(
+            f"the CA offers no {'DNS-01' if dns else 'HTTP-01'} challenge for {name}: check the DNS provider "
+            "setting (`shoal web update --dns`)",
+            [name],
+        )
     return selected
 
 
@@ -173,7 +177,7 @@ def validity_period(chain: str) -> tuple[datetime, datetime]:
     try:
         leaf = load_certificate(chain)
     except InvalidArgument:
-        raise AcmeError("the authority does not answer as it should: what it gave is no certificate") from None
+        raise AcmeError("the CA returned an invalid certificate") from None
     return leaf.not_valid_before_utc, leaf.not_valid_after_utc
 
 

@@ -72,13 +72,13 @@ class CertificateController:
             remaining = (desired.next_order_time(view, certificate) - view.now).total_seconds()
             if certificate.id not in running and remaining <= 0:
                 running[certificate.id] = group.create_task(
-                    self._obtain_certificate(certificate.id), name="get a certificate"
+                    self._obtain_certificate(certificate.id), name="obtain certificate"
                 )
             elif remaining > 0:
                 delay = min(delay, remaining)
                 if certificate.chain and certificate.id not in running and self._claim_ari_check(certificate.id):
                     running[certificate.id] = group.create_task(
-                        self._check_renewal_info(certificate), name="ask for advice"
+                        self._check_renewal_info(certificate), name="check renewal info"
                     )
         with suppress(TimeoutError):
             async with asyncio.timeout(delay):
@@ -95,7 +95,7 @@ class CertificateController:
         async with self._order_slots:
             issuing = await asyncio.to_thread(import_module, ISSUING_MODULE)
             with suppress(ShoalError):  # on failure, keep the planned renewal time
-                await issuing.advise(self._store, self._vault, certificate)
+                await issuing.apply_renewal_info(self._store, self._vault, certificate)
 
     async def _obtain_certificate(self, id: str) -> None:
         """Order a certificate and record the outcome in the store. Errors local to this manager are retried after a short delay."""
@@ -108,7 +108,7 @@ class CertificateController:
             try:
                 await self._issue_or_record_failure(certificate, names)
             except ShoalError as error:
-                log.warning("a certificate has to wait", names=names, reason=error.message)
+                log.warning("certificate order interrupted, retrying", names=names, reason=error.message)
                 await asyncio.sleep(BATCH_DELAY)
                 self._changed.set()
 
@@ -117,7 +117,7 @@ class CertificateController:
         try:
             await issuing.issue(self._store, self._vault, certificate, names)
         except AcmeError as error:
-            log.warning("no certificate yet", names=names, reason=error.message)
+            log.warning("failed to obtain certificate", names=names, reason=error.message)
             now, failure = self._store.view().now, (error.message, error.failed_names, error.retry_after)
             await update_certificate(
                 self._store, certificate.id, lambda cert: desired.record_failure(cert, now, *failure)

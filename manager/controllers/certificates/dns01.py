@@ -56,11 +56,11 @@ def _exec_updater(path: str, settings: Mapping[str, str]) -> RecordUpdater:
                 [path, action, *record], env=env, capture_output=True, timeout=EXEC_TIMEOUT, check=False
             )
         except (OSError, subprocess.TimeoutExpired) as error:
-            raise AcmeError(f"{path} could not {action} the record {record[0]}: {error}") from None
+            raise AcmeError(f"{path} failed to {action} DNS record {record[0]}: {error}") from None
         if result.returncode:
             output = (result.stderr or result.stdout).decode(errors="replace").strip()[-300:]
             raise AcmeError(
-                f"{path} could not {action} the record {record[0]}: {output or f'exit code {result.returncode}'}"
+                f"{path} failed to {action} DNS record {record[0]}: {output or f'exit code {result.returncode}'}"
             )
 
     return change
@@ -89,14 +89,14 @@ def _rfc2136_updater(_: str, settings: Mapping[str, str]) -> RecordUpdater:
                 update, settings["server"], timeout=DNS_UPDATE_TIMEOUT, port=int(settings.get("port", 53))
             )
         except KeyError as missing:
-            raise AcmeError(f"{RFC_2136} needs the setting {missing.args[0]}") from None
+            raise AcmeError(f"DNS provider {RFC_2136} requires the setting {missing.args[0]}") from None
         except (dns.exception.DNSException, OSError, ValueError, EOFError) as error:
             raise AcmeError(
-                f"{settings['server']} could not {action} the record {record[0]}: {describe_request_error(error)}"
+                f"failed to {action} DNS record {record[0]} on {settings['server']}: {describe_request_error(error)}"
             ) from None
         if response.rcode():
             raise AcmeError(
-                f"{settings['server']} refuses the record {record[0]}: {dns.rcode.to_text(response.rcode())}"
+                f"{settings['server']} rejected the update of DNS record {record[0]}: {dns.rcode.to_text(response.rcode())}"
             )
 
     return change
@@ -121,7 +121,7 @@ def _lexicon_updater(name: str, settings: Mapping[str, str]) -> RecordUpdater:
                 method(rtype="TXT", name=record[0], content=record[1])
         except Exception as error:  # noqa: BLE001 each provider raises its own
             raise AcmeError(
-                f"{name} could not {action} the record {record[0]}: {describe_request_error(error)}"
+                f"{name} failed to {action} DNS record {record[0]}: {describe_request_error(error)}"
             ) from None
 
     return change

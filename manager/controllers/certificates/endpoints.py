@@ -75,7 +75,7 @@ class WebSettingsApi(Endpoints):
         _check_settings(body)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            check_managers_support(view, WEB, "web addresses")
+            check_managers_support(view, WEB, "web routes")
             changes = [
                 Put(replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault)))
                 for cluster in view.all(Cluster)
@@ -92,9 +92,7 @@ class WebSettingsApi(Endpoints):
         def build(view: View) -> tuple[Sequence[Change], None]:
             matches = [cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, name)]
             if not matches:
-                raise NotFound(
-                    f"there is no certificate for {name} from an authority: `shoal web ls` lists all addresses"
-                )
+                raise NotFound(f"no ACME certificate found for {name}: list routes with `shoal web ls`")
             return [Put(replace(cert, next_try=EPOCH, renew_at=EPOCH)) for cert in matches], None
 
         return await self._commit_and_respond(build)
@@ -124,25 +122,20 @@ def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault
 
 
 def _check_settings(request: WebSettingsRequest) -> None:
-    """Raise InvalidArgument if the requested settings are invalid."""
     if request.directory and not request.directory.startswith("https://"):
-        raise InvalidArgument(
-            f"invalid authority {request.directory!r}: the address of its directory begins with https://"
-        )
+        raise InvalidArgument(f"invalid ACME directory {request.directory!r}: the URL must start with https://")
     if request.roots:
         from cryptography import x509  # imported lazily to save memory
 
         try:
             x509.load_pem_x509_certificates(request.roots.encode())
         except ValueError:
-            raise InvalidArgument(
-                "invalid roots of the authority: a PEM text with BEGIN CERTIFICATE is needed"
-            ) from None
+            raise InvalidArgument("invalid CA roots: expected PEM-encoded certificates") from None
     if request.binding and not request.binding_key:
-        raise InvalidArgument(f"account {request.binding} needs its key, as the authority gave it")
+        raise InvalidArgument(f"external account binding {request.binding} requires the key issued by the CA")
     if request.dns and not request.dns.startswith("/") and request.dns not in (providers := _dns_providers()):
         raise InvalidArgument(
-            f"unknown DNS provider {request.dns!r}: use the path of a program, or one of {', '.join(providers)}"
+            f"unknown DNS provider {request.dns!r}: use the absolute path of an executable, or one of {', '.join(providers)}"
         )
     for network in request.trusted or ():
         try:
@@ -150,7 +143,7 @@ def _check_settings(request: WebSettingsRequest) -> None:
         except ValueError as error:
             raise InvalidArgument(f"invalid network {network!r}: {error}") from None
     if request.labels not in (None, *LABEL_FORMATS):
-        raise InvalidArgument(f"unknown labels {request.labels!r}: traefik is known")
+        raise InvalidArgument(f"unknown label format {request.labels!r}: only traefik is supported")
 
 
 def _dns_providers() -> list[str]:

@@ -56,7 +56,7 @@ async def issue(store: Store, vault: Vault, certificate: WebCertificate, names: 
     sealed_key, validity = vault.seal(certificate.id, order.key), acme_client.validity_period(chain)
     result = (order.names, chain, sealed_key, validity, renew_at)
     await update_certificate(store, certificate.id, lambda cert: [Put(desired.record_issuance(cert, *result))])
-    log.info("got a certificate", names=order.names, until=f"{validity[1]:%Y-%m-%d %H:%M} UTC")
+    log.info("certificate issued", names=order.names, until=f"{validity[1]:%Y-%m-%d %H:%M} UTC")
 
 
 async def advise(store: Store, vault: Vault, certificate: WebCertificate) -> None:
@@ -67,7 +67,11 @@ async def advise(store: Store, vault: Vault, certificate: WebCertificate) -> Non
     at = await asyncio.to_thread(acme_client.suggested_renewal_time, _load_account(vault, config), certificate.chain)
     # each response gives a different time within the same window
     if at is not None and at < certificate.renew_at - MIN_RENEWAL_ADVANCE:
-        log.info("a certificate is renewed sooner", names=certificate.spec.names, at=f"{at:%Y-%m-%d %H:%M} UTC")
+        log.info(
+            "renewing certificate early as suggested by the CA",
+            names=certificate.spec.names,
+            at=f"{at:%Y-%m-%d %H:%M} UTC",
+        )
         await update_certificate(store, certificate.id, lambda cert: [Put(replace(cert, renew_at=at))])
 
 

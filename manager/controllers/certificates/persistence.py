@@ -33,7 +33,6 @@ async def update_certificate(store: Store, id: str, change: Callable[[WebCertifi
 
 
 async def update_web_config(store: Store, change: Callable[[WebConfig], WebConfig]) -> WebConfig:
-    """Commit `change` to the cluster's web configuration and return the result."""
     await commit_with_retry(store, lambda view: [Put(replace(c, web=change(c.web))) for c in view.all(Cluster)])
     return get_web_config(store.view())
 

@@ -22,7 +22,7 @@ from manager.state.runs import last_run_error
 from manager.store.base import ObjectChange, View
 
 NODE_POLL_INTERVAL = 300.0  # seconds
-MAX_CONCURRENT_NODES = 4  # nodes queried in parallel
+MAX_CONCURRENT_NODES = 4
 SERVICE_BATCH_SIZE = 500  # services evaluated per poll
 
 
@@ -37,7 +37,6 @@ class AlertTracker:
         self._node_alerts: dict[str, list[Alert]] = {}  # by ID, for nodes that responded
 
     def current_alerts(self) -> dict[str, Alert]:
-        """Return the active alerts by key."""
         view = self._context.store.view()
         self._evaluate_services(view)
         active = [*cluster_alerts(view, self._context.group.votes)]

@@ -29,18 +29,17 @@ SERVICE_TOPICS = (SERVICES, UPDATES)
 NODE_TOPICS = (CERTIFICATES, DISK, BACKUPS)  # topics that only the node itself can check
 _MAX_TEXT_LENGTH = 500  # characters
 _RESOLUTION_MESSAGES = {
-    NODES: "it is back",
-    QUORUM: "enough managers can be reached again",
-    CERTIFICATES: "the certificates are good again",
-    DISK: "the disk has room again",
-    WEB: "nothing is wrong with web addresses any more",
-    BACKUPS: "its volumes are saved again",
-    ACCOUNTS: "registries take the cluster's accounts again",
+    NODES: "back online",
+    QUORUM: "quorum is healthy again",
+    CERTIFICATES: "certificate problems are resolved",
+    DISK: "disk space has recovered",
+    WEB: "web routes are healthy again",
+    BACKUPS: "volume backups are succeeding again",
+    ACCOUNTS: "the cluster's registry credentials are working again",
 }
 
 
 def cluster_alerts(view: View, votes: bool) -> Iterator[Alert]:
-    """Yield the cluster-wide alerts. `votes` is true if the managers use Raft instead of etcd."""
     state = ClusterState(view, votes=votes)
     for check in (quorum, nodes, certificates, web, accounts):
         yield from _alerts_from_findings(check(state))
@@ -52,7 +51,6 @@ def service_alerts(view: View, service: Service) -> Iterator[Alert]:
 
 
 def node_alerts(node: Node, findings: Iterable[Finding]) -> list[Alert]:
-    """Return the alerts for the findings that a node reported."""
     subject = node_name(node)
     return [
         _alert_from_finding(finding, subject)
@@ -71,9 +69,13 @@ def resolution_message(view: View, alert: Alert, reporting: Collection[str]) -> 
         if service is None:
             return f"service {alert.about} was removed"
         if alert.topic == UPDATES:
-            return "" if awaits_approval(service) else f"the update of service {alert.about} waits for nobody any more"
+            return (
+                ""
+                if awaits_approval(service)
+                else f"the update of service {alert.about} is no longer awaiting approval"
+            )
         healthy = assess_health(view, service).state == HEALTHY and not last_run_error(service)
-        return f"service {alert.about} is well again" if healthy else ""
+        return f"service {alert.about} is healthy again" if healthy else ""
     if not alert.about:
         return _RESOLUTION_MESSAGES[alert.topic]
     node = next(iter(view.find(Node, "hostname", alert.about)), None)

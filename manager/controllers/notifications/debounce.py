@@ -86,7 +86,7 @@ def pending_alerts(receiver: Receiver) -> dict[str, Alert]:
 
 
 def mark_delivered(receiver: Receiver, said: Mapping[str, Alert]) -> Receiver:
-    """Record that the alerts in `said` were delivered. Those that resolved or escalated during delivery remain pending."""
+    """Record a delivery. Alerts that resolved or escalated in the meantime remain pending."""
     stored = dict(receiver.faults)
     for key, alert in said.items():
         current = stored.get(key)

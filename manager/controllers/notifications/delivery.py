@@ -31,9 +31,9 @@ async def send_notification(form: str, target: Destination, message: Notificatio
             return _sanitize(target, await asyncio.to_thread(_send_email, target, message))
         return _sanitize(target, await _send_http(form, target, message))
     except (aiohttp.ClientError, OSError, smtplib.SMTPException, ValueError) as error:
-        reason = "no answer" if isinstance(error, TimeoutError) else str(error) or type(error).__name__
+        reason = "timed out" if isinstance(error, TimeoutError) else str(error) or type(error).__name__
         raise Unavailable(
-            f"no message could be sent to {display_address(target)}: {_sanitize(target, reason)}"
+            f"failed to send notification to {display_address(target)}: {_sanitize(target, reason)}"
         ) from None
     except ShoalError as error:
         raise Unavailable(_sanitize(target, error.message, 2 * _MAX_RESPONSE_LENGTH)) from None
@@ -56,10 +56,10 @@ async def _send_http(form: str, target: Destination, message: Notification) -> s
     ):
         body = (await read_prefix(response.content, 4 * _MAX_RESPONSE_LENGTH)).decode(errors="replace")
         if response.status in range(300, 400):
-            body = "it leads to another address, which is not followed: give that one"
+            body = "redirects are not followed: use the final URL"
         summary = f"{response.status} {response.reason or ''}: {body}".rstrip(": ")
     if response.status not in range(200, 300):
-        raise Unavailable(f"{display_address(target)} refused the message: {summary}")
+        raise Unavailable(f"{display_address(target)} rejected the notification: {summary}")
     return summary
 
 
@@ -78,7 +78,7 @@ def _send_email(target: Destination, message: Notification) -> str:
         if url.user and (password := target.password or url.password):
             if url.scheme == "smtp" and smtp.sock is not None and not hasattr(smtp.sock, "cipher"):
                 raise Unavailable(
-                    f"{display_address(target)} offers no encryption (STARTTLS), so the password is not sent"
+                    f"{display_address(target)} does not support STARTTLS: refusing to send the password unencrypted"
                 )
             smtp.login(url.user, password)
         _check_smtp_reply(target, smtp.mail(target.sender))
@@ -108,5 +108,5 @@ def _check_smtp_reply(target: Destination, reply: tuple[int, bytes]) -> str:
     code, text = reply
     summary = f"{code} {text.decode(errors='replace')}"
     if code not in (_SMTP_OK, _SMTP_OK + 1):
-        raise Unavailable(f"{display_address(target)} refused the mail: {summary}")
+        raise Unavailable(f"{display_address(target)} rejected the email: {summary}")
     return summary

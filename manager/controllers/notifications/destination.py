@@ -48,7 +48,6 @@ def display_address(target: Destination) -> str:
 
 
 def detect_format(url: URL) -> str:
-    """Infer the notification format from the URL."""
     host, path = url.host or "", url.path
     if url.scheme in ("smtp", "smtps"):
         return MAIL
@@ -63,21 +62,23 @@ def validate_destination(target: Destination, form: str) -> tuple[Destination, s
     Raises InvalidArgument. The message never includes the address.
     """
     if max(len(target.address), len(target.password)) > MAX_FIELD_LENGTH:
-        raise InvalidArgument(f"an address and a password have at most {MAX_FIELD_LENGTH} characters")
+        raise InvalidArgument(f"the address and the password are limited to {MAX_FIELD_LENGTH} characters each")
     url = _parse_address(target.address)
     resolved = form or detect_format(url)
     if resolved not in NOTIFICATION_FORMATS:
         raise InvalidArgument(
-            f"invalid form {resolved!r} of messages: it is {', '.join(NOTIFICATION_FORMATS[:-1])} or {NOTIFICATION_FORMATS[-1]}"
+            f"invalid notification format {resolved!r}: use {', '.join(NOTIFICATION_FORMATS[:-1])} or {NOTIFICATION_FORMATS[-1]}"
         )
     if (resolved == MAIL) != url.scheme.startswith("smtp"):
-        raise InvalidArgument("mail needs an address that begins with smtp:// or smtps://, all else one with https://")
+        raise InvalidArgument(
+            "the mail format requires an smtp:// or smtps:// address, and other formats require http:// or https://"
+        )
     if resolved == MAIL:
         _check_mail(target)
     elif target.sender or target.to:
-        raise InvalidArgument("a sender and people to write to are for mail: this address is none of a mail server")
+        raise InvalidArgument("--from and --to require an smtp:// or smtps:// address")
     if resolved == NTFY and not url.name:
-        raise InvalidArgument("the address of ntfy ends with a topic: https://ntfy.sh/TOPIC")
+        raise InvalidArgument("an ntfy address must end with a topic: https://ntfy.sh/TOPIC")
     if resolved == SLACK and _is_discord(url):
         return msgspec.structs.replace(target, address=str(url / "slack")), resolved
     return target, resolved
@@ -90,18 +91,18 @@ def _parse_address(address: str) -> URL:
     except ValueError:
         valid = False
     if not valid or not address.isprintable() or " " in address:
-        raise InvalidArgument("invalid address: it is https://HOST/PATH, or for mail smtp://HOST:PORT")
+        raise InvalidArgument("invalid address: expected https://HOST/PATH, or smtp://HOST:PORT for email")
     return url
 
 
 def _check_mail(target: Destination) -> None:
     if not target.sender or not target.to:
-        raise InvalidArgument("mail needs a sender and somebody to write to: give --from and --to")
+        raise InvalidArgument("email requires a sender and at least one recipient: pass --from and --to")
     if len(target.to) > MAX_RECIPIENTS:
-        raise InvalidArgument(f"mail goes to {MAX_RECIPIENTS} addresses at most: use a mailing list")
+        raise InvalidArgument(f"too many recipients (maximum {MAX_RECIPIENTS}): use a mailing list")
     for mailbox in (target.sender, *target.to):
         if not _MAILBOX_PATTERN.fullmatch(mailbox) or _MAILBOX_SPECIAL_CHARS.search(mailbox):
-            raise InvalidArgument(f"invalid mail address {mailbox[:100]!r}: it is NAME@DOMAIN")
+            raise InvalidArgument(f"invalid email address {mailbox[:100]!r}: expected NAME@DOMAIN")
 
 
 def _is_discord(url: URL) -> bool:

@@ -82,8 +82,8 @@ class ReceiversApi(Endpoints):
                 text = f"name conflicts with an existing object: receiver {spec.name} already exists"
                 raise Conflict(text, ("receiver", spec.name))
             if view.count(Receiver) >= MAX_RECEIVERS:
-                raise Conflict(f"there are {MAX_RECEIVERS} receivers already, and no more are possible: remove one")
-            check_managers_support(view, RECEIVERS, "receivers of messages")
+                raise Conflict(f"the limit of {MAX_RECEIVERS} receivers has been reached: remove one first")
+            check_managers_support(view, RECEIVERS, "notification receivers")
             return [Put(receiver)], None
 
         await self._context.transact(build)
@@ -110,12 +110,12 @@ def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
     """Validate and normalize a receiver spec. Raises InvalidArgument."""
     if not _RECEIVER_NAME_PATTERN.fullmatch(spec.name):
         raise InvalidArgument(
-            f"invalid name {spec.name[:100]!r}: letters, digits and _.- after a letter or digit, at most 63"
+            f"invalid receiver name {spec.name[:100]!r}: use up to 63 letters, digits and _.-, starting with a letter or digit"
         )
     if unknown := sorted({*spec.topics} - {*TOPICS}):
-        raise InvalidArgument(f"unknown topic {unknown[0][:100]!r}: there are {', '.join(TOPICS)}")
+        raise InvalidArgument(f"unknown topic {unknown[0][:100]!r}: valid topics are {', '.join(TOPICS)}")
     if not 0 <= spec.after <= MAX_ALERT_DELAY:
-        raise InvalidArgument("a fault can be told after 24 hours at most")
+        raise InvalidArgument("the alert delay must be between 0 and 24 hours")
     stacks = sorted({check_stack_name(name) for name in spec.stacks})
     return replace(spec, topics=sorted({*spec.topics}), stacks=stacks)
 

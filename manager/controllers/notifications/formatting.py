@@ -21,7 +21,7 @@ from common.model import Alert
 from common.model.base import Spec
 from manager.controllers.notifications.destination import NTFY, SLACK, Destination
 
-MAX_LISTED_ALERTS = 5  # alerts listed in one notification
+MAX_LISTED_ALERTS = 5
 _MAX_CHAT_LENGTH = 1900  # characters; Discord allows 2,000
 _MAX_TITLE_LENGTH = 200  # characters
 # these could close the code block or form a Slack mention
@@ -47,14 +47,14 @@ class Notification(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 def build_test_notification(receiver: str, cluster: str, node: str, at: datetime) -> Notification:
-    text = f"This is a test by `shoal notify test {receiver}`: messages arrive."
+    text = f"This is a test notification from `shoal notify test {receiver}`."
     return Notification(
         id=_notification_id(receiver, at),
         type="test",
         cluster=cluster,
         node=node,
         time=at,
-        title="Shoal: a test",
+        title="Shoal: test notification",
         text=text,
     )
 
@@ -92,14 +92,14 @@ def _firing_lines(alerts: Sequence[Alert]) -> Iterator[str]:
         if alert.next:
             yield f"  next: {_single_line(alert.next)}"
     if len(alerts) > MAX_LISTED_ALERTS:
-        yield f"and {len(alerts) - MAX_LISTED_ALERTS} more faults: `shoal doctor` names them"
+        yield f"and {len(alerts) - MAX_LISTED_ALERTS} more: run `shoal doctor` to list them"
 
 
 def _resolved_lines(alerts: Sequence[Alert]) -> Iterator[str]:
     for alert in alerts[:MAX_LISTED_ALERTS]:
         yield _single_line(alert.end)
     if len(alerts) > MAX_LISTED_ALERTS:
-        yield f"and {len(alerts) - MAX_LISTED_ALERTS} more are over"
+        yield f"and {len(alerts) - MAX_LISTED_ALERTS} more resolved"
 
 
 def _single_line(text: str, max_length: int = 300) -> str:
@@ -119,7 +119,7 @@ def build_http_request(form: str, target: Destination, message: Notification) ->
 def _format_chat(message: Notification) -> str:
     text = message.text.translate(_CHAT_ESCAPES)
     text = text if len(text) <= _MAX_CHAT_LENGTH else text[: _MAX_CHAT_LENGTH - 1] + "…"
-    return f"Shoal, told by {_single_line(message.node).translate(_CHAT_ESCAPES)}:\n```\n{text}\n```"
+    return f"Shoal notification from {_single_line(message.node).translate(_CHAT_ESCAPES)}:\n```\n{text}\n```"
 
 
 def _build_ntfy_request(url: URL, message: Notification) -> tuple[URL, dict[str, Any]]:
@@ -135,5 +135,5 @@ def build_email(target: Destination, message: Notification) -> bytes:
     mail["Date"] = format_datetime(message.time)
     mail["Message-ID"] = f"<{message.id}@shoal.invalid>"
     mail["Auto-Submitted"] = "auto-generated"
-    mail.set_content(f"{message.text}\n\nTold by {_single_line(message.node)} of cluster {message.cluster}\n")
+    mail.set_content(f"{message.text}\n\nSent by {_single_line(message.node)} in cluster {message.cluster}\n")
     return mail.as_bytes()

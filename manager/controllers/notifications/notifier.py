@@ -87,7 +87,7 @@ class Notifier:
                 running = {id: task for id, task in running.items() if not task.done()}
                 for receiver in self._store.view().all(Receiver):
                     if receiver.id not in running and self._is_due(receiver):
-                        running[receiver.id] = group.create_task(self.notify(receiver), name="tell a receiver")
+                        running[receiver.id] = group.create_task(self.notify(receiver), name="notify receiver")
                 await asyncio.sleep(POLL_INTERVAL)
             for task in (*watchers, *running.values()):
                 task.cancel()
@@ -129,12 +129,12 @@ class Notifier:
         )
         self._next_send_time[receiver.id] = self._clock() + delay
         if failure and failure != receiver.trouble:
-            log.warning("a message did not arrive", receiver=receiver.spec.name, reason=failure)
+            log.warning("failed to deliver notification", receiver=receiver.spec.name, reason=failure)
         await self._update_receiver(
             receiver.id,
-            partial(mark_delivery_failed, trouble=failure, at=self._store.view().now)
+            partial(mark_delivery_failed, error=failure, at=self._store.view().now)
             if failure
-            else partial(mark_delivered, said=alerts),
+            else partial(mark_delivered, delivered=alerts),
         )
 
     async def _update_receiver(self, id: str, change: Callable[[Receiver], Receiver]) -> None:
@@ -145,7 +145,7 @@ class Notifier:
             except VersionConflict:
                 continue
             except ShoalError as error:
-                log.warning("what a receiver was told could not be recorded yet", reason=error.message)
+                log.warning("failed to record notification delivery", reason=error.message)
                 await asyncio.sleep(POLL_INTERVAL)
 
     def _build_notification(self, receiver: Receiver, alerts: Mapping[str, Alert]) -> Notification:

@@ -46,10 +46,9 @@ class _HelperResponse(msgspec.Struct, rename="pascal"):
 
 
 def validate_helper_name(name: str) -> str:
-    """Return `name` if it is a valid helper name. Raises InvalidArgument."""
     if not _HELPER_NAME_PATTERN.fullmatch(name):
         raise InvalidArgument(
-            f"invalid helper {name[:100]!r}: for the program docker-credential-ecr-login it is ecr-login"
+            f"invalid credential helper {name[:100]!r}: use the name after docker-credential-, such as ecr-login"
         )
     return name
 
@@ -58,7 +57,7 @@ async def fetch_credentials(name: str, registry: str, environment: Mapping[str, 
     """Run a helper and return the credentials as an X-Registry-Auth header. Raises ShoalError."""
     program = f"docker-credential-{validate_helper_name(name)}"
     if (path := shutil.which(program)) is None:
-        raise NotFound(f"the program {program} is not there: install it on all managers' nodes")
+        raise NotFound(f"credential helper {program} not found: install it on all manager nodes")
     with tempfile.TemporaryDirectory(prefix="shoal-helper-") as home:
         os.chown(home, HELPER_UID, HELPER_UID)
         code, output = await _run_helper(
@@ -87,9 +86,9 @@ def _parse_response(program: str, registry: str, output: bytes) -> str:
     try:
         response = msgspec.json.decode(output, type=_HelperResponse)
     except msgspec.MsgspecError:
-        raise ShoalError(f"{program} answered no JSON with a user name and a password") from None
+        raise ShoalError(f"{program} returned invalid output: expected JSON with a username and a secret") from None
     if not response.secret:
-        raise ShoalError(f"{program} has no password for {registry}")
+        raise ShoalError(f"{program} returned no password for {registry}")
     if response.username == _TOKEN_USERNAME:
         return encode_header({"identitytoken": response.secret, "serveraddress": registry})
     return encode_header({"username": response.username, "password": response.secret, "serveraddress": registry})
@@ -132,10 +131,10 @@ async def _run_unprivileged(
             while len(output) <= MAX_OUTPUT_BYTES and (chunk := await process.stdout.read(MAX_OUTPUT_BYTES)):
                 output += chunk
             if len(output) > MAX_OUTPUT_BYTES:
-                raise ShoalError(f"{command[0]} answered more than {MAX_OUTPUT_BYTES} bytes")
+                raise ShoalError(f"output of {command[0]} exceeds {MAX_OUTPUT_BYTES} bytes")
             return await process.wait(), output
     except TimeoutError:
-        raise ShoalError(f"{command[0]} did not answer within {HELPER_TIMEOUT:.0f} seconds") from None
+        raise ShoalError(f"{command[0]} timed out after {HELPER_TIMEOUT:.0f} seconds") from None
     finally:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, 9)

@@ -77,9 +77,9 @@ class RegistryCredentialsApi(Endpoints):
             existing = find_registry_credentials(view, spec.name)
             if existing is None and view.count(RegistryAccount) >= MAX_REGISTRIES:
                 raise Conflict(
-                    f"there are accounts for {MAX_REGISTRIES} registries already, and no more are possible: remove one"
+                    f"the limit of {MAX_REGISTRIES} registries with stored credentials has been reached: remove one first"
                 )
-            check_managers_support(view, REGISTRY_CREDENTIALS, "accounts for registries")
+            check_managers_support(view, REGISTRY_CREDENTIALS, "registry credentials")
             account = replace(
                 existing or RegistryAccount(id=new_id, spec=spec), spec=spec, trouble="", failing_since=EPOCH
             )
@@ -105,7 +105,7 @@ class RegistryCredentialsApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             if (account := find_registry_credentials(view, name)) is None:
-                raise NotFound(f"the cluster has no account for {name}: `shoal registry accounts` shows all")
+                raise NotFound(f"the cluster has no credentials for {name}: list them with `shoal registry accounts`")
             return [Delete(account)], None
 
         return await self._commit_and_respond(build)
@@ -124,11 +124,13 @@ def _spec_from_request(request: RegistryLoginRequest) -> RegistryAccountSpec:
         if parse_reference(f"{name}/image").domain != name:
             name = ""
     if not name or " " in name:
-        raise InvalidArgument(f"invalid registry {request.registry[:100]!r}: it looks like registry.example.com:5000")
+        raise InvalidArgument(
+            f"invalid registry {request.registry[:100]!r}: expected HOST[:PORT], such as registry.example.com:5000"
+        )
     if request.helper and (request.username or request.password):
-        raise InvalidArgument("a helper tells the user name and the password: leave them out")
+        raise InvalidArgument("a credential helper cannot be combined with a username or password")
     if request.env and not request.helper:
-        raise InvalidArgument("variables are for a helper: name one")
+        raise InvalidArgument("environment variables require a credential helper")
     variables = sorted(_parse_env(request.env))
     helper = credential_helper.validate_helper_name(request.helper) if request.helper else ""
     return RegistryAccountSpec(
@@ -137,10 +139,9 @@ def _spec_from_request(request: RegistryLoginRequest) -> RegistryAccountSpec:
 
 
 def _parse_env(env: Sequence[str]) -> dict[str, str]:
-    """Parse NAME=VALUE pairs. Raises InvalidArgument."""
     pairs = [text.partition("=") for text in env]
     if any(not name or not equals or "\0" in value for name, equals, value in pairs):
-        raise InvalidArgument("Env takes NAME=VALUE")
+        raise InvalidArgument("invalid Env entry: expected NAME=VALUE")
     return {name: value for name, _, value in pairs}
 
 

@@ -78,7 +78,7 @@ class CredentialRefresher:
                 lambda view: (self._record_result(view, account, login, failure), None), leading=True
             )
         except ShoalError as error:
-            log.warning("an account for a registry has to wait", registry=account.spec.name, reason=error.message)
+            log.warning("failed to refresh registry credentials", registry=account.spec.name, reason=error.message)
 
     async def _fetch_and_verify(self, account: RegistryAccount, login: RegistryLogin) -> tuple[RegistryLogin, str]:
         """Return the refreshed login and its error, if any. An unreachable registry leaves the previous error unchanged."""

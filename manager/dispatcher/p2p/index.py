@@ -100,7 +100,6 @@ class _BlobEntry:
         self.children[parent] += 1
 
     def detach_children(self, parent: str) -> None:
-        """Detach all nodes that download from `parent`."""
         for receiver in self.receivers.values() if self.children[parent] else ():
             if receiver.parent == parent:
                 self.detach_from_parent(receiver)
@@ -114,10 +113,7 @@ class _BlobEntry:
 
 
 class BlobIndex:
-    """Tracks blob locations.
-
-    The callback returns whether a node can serve blobs. Digests are raw bytes, and `now` is in seconds on any one clock.
-    """
+    """Tracks blob locations. Digests are raw bytes, and `now` is in seconds on any one clock."""
 
     def __init__(self, lives: Callable[[str], bool]) -> None:
         self._is_alive = lives
@@ -138,7 +134,6 @@ class BlobIndex:
         return [node for node in reversed(blob.holders) if self._is_alive(node)] if blob else []
 
     def add_holder(self, node: str, digest: bytes, *, public: bool) -> None:
-        """Record that the node has the complete blob."""
         blob = self._touch(digest)
         blob.remove_receiver(node)
         blob.holders.pop(node, None)

@@ -50,7 +50,7 @@ class ForwardedSourceRequest(msgspec.Struct, frozen=True):
 
 
 class BlobTracker:
-    """Tracks which nodes have which blobs. `recount` makes this manager's workers report all their blobs again. `clock` is monotonic."""
+    """Tracks which nodes have which blobs. `request_inventories` makes this manager's workers report all their blobs again."""
 
     def __init__(
         self,
@@ -124,8 +124,8 @@ class BlobTracker:
     async def run(self) -> None:
         """Forward worker reports to the leader, and request full reports after each leader change."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._forward_reports(), name="pass on who holds what")
-            group.create_task(self._watch_leader(), name="leader of the shared cache")
+            group.create_task(self._forward_reports(), name="blob report forwarder")
+            group.create_task(self._watch_leader(), name="blob tracker leader watch")
 
     async def _watch_leader(self) -> None:
         while True:
@@ -170,15 +170,12 @@ class BlobTracker:
         self._index.record_downloads(node_id, message.receiving, self._clock())
 
     async def _choose_source(self, forwarded: ForwardedSourceRequest) -> wire.BlobSourceReply:
-        """Choose a source.
-
-        A new leader first waits for reports about an unknown blob. Raises Unavailable if it loses leadership while waiting.
-        """
+        """Choose a source. A new leader first waits for reports about an unknown blob, and raises Unavailable if it is deposed."""
         request = forwarded.question
         while self._clock() < self._warmup_deadline and request.digest not in self._index:
             await asyncio.sleep(LEADER_POLL_INTERVAL)
             if not self._check_leadership():
-                raise Unavailable("another manager leads now")
+                raise Unavailable("the leader has changed")
         choice = self._index.choose_source(
             forwarded.node_id,
             request.digest,
@@ -203,9 +200,7 @@ class BlobTracker:
         )
 
     def grant_source(self, node_id: str, requester: str, digest: str) -> wire.BlobSourceReply:
-        """Return a reply that lets `requester` fetch a blob from a node known to have it. The address is empty if that node is
-        unavailable.
-        """
+        """Return a reply that lets `requester` fetch a blob from a known holder. The address is empty if that node is unavailable."""
         request = wire.BlobSourceRequest(id="", digest=bytes.fromhex(digest.removeprefix("sha256:")), proved=True)
         return self._build_reply(SourceChoice(node=node_id), requester, request)
 
@@ -235,7 +230,7 @@ class BlobTracker:
         try:
             digest = bytes.fromhex(request.query.get("digest", ""))
         except ValueError:
-            raise InvalidArgument("the parameter digest is no hexadecimal number") from None
+            raise InvalidArgument("invalid digest: must be hexadecimal") from None
         return http.json_response(self._index.holders(digest))
 
 

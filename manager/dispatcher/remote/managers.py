@@ -45,9 +45,8 @@ class NodeIdList(msgspec.Struct, frozen=True):
 
 class LeaderHeartbeatAck(msgspec.Struct, frozen=True):
     """Acknowledges forwarded heartbeats. See manager/dispatcher/heartbeat_acks.py.
-
-    `term` is the leader's term, or 0 if it is not the leader yet. `heard` is the time of receipt and `led` is the last time that
-    its leadership was confirmed, both on the leader's clock. `revision` is its store revision.
+    `term` is the leader's term, or 0 if it is not the leader yet. `confirmed_at` is the last time that its leadership was confirmed.
+    Both times use the leader's clock, and `revision` is its store revision.
     """
 
     term: int
@@ -69,10 +68,7 @@ class RemoteManagers(Protocol):
         """Return the leader's host:port, "" if this manager is the leader, or None if the leader is unknown."""
 
     async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck | None:
-        """Forward the heartbeats of `nodes` to the remote leader, with a timeout of `timeout` seconds.
-
-        Return None if the leader runs an older release. Raises Unavailable.
-        """
+        """Forward the heartbeats of `nodes` to the remote leader. Return None if it runs an older release. Raises Unavailable."""
 
     async def call_leader(self, method: str, path: str, body: bytes, timeout: float) -> bytes:
         """Send a request to the remote leader, with a timeout of `timeout` seconds. Raises Unavailable."""
@@ -111,22 +107,22 @@ class NoManagers:
         return "" if self._store.is_leader() else None
 
     async def forward_heartbeats(self, nodes: Sequence[str], timeout: float) -> LeaderHeartbeatAck | None:
-        raise Unavailable("there is no other manager")
+        raise Unavailable("the cluster has no other managers")
 
     async def call_leader(self, method: str, path: str, body: bytes, timeout: float) -> bytes:
-        raise Unavailable("there is no other manager")
+        raise Unavailable("the cluster has no other managers")
 
     async def has_session(self, node_id: str, instance: str) -> bool:
         return False
 
     def log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None]:
-        raise NotFound("there is no other manager")
+        raise NotFound("the cluster has no other managers")
 
     async def nodes_at_revision(self, revision: int) -> list[str]:
         return []
 
     async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
-        raise NotFound("there is no other manager")
+        raise NotFound("the cluster has no other managers")
 
     async def usage(
         self, since: int, step: int, services: frozenset[str] | None
@@ -176,12 +172,12 @@ class ConnectedManagers:
         """Send the request once, and wait for the response as long as the leader does not change."""
         leader = self.leader()
         if not leader:
-            raise Unavailable("no other manager leads")
+            raise Unavailable("no other manager is the leader")
         call = asyncio.ensure_future(client.call(method, leader, path, body, RequestTimeout(timeout, timeout)))
         try:
             while not call.done():
                 if self.leader() != leader:
-                    raise Unavailable("another manager leads now")
+                    raise Unavailable("the leader has changed")
                 await asyncio.wait((call,), timeout=LEADER_POLL_INTERVAL)
             return call.result()
         except ShoalError as error:
@@ -225,7 +221,7 @@ class ConnectedManagers:
                         return
                 except (aiohttp.ClientError, OSError):
                     continue
-        raise NotFound("no manager has a session with the task's node", ("task", options.task_id))
+        raise NotFound("the task's node is not connected to any manager", ("task", options.task_id))
 
     async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
         async with aclosing(self._reachable_addresses()) as addresses:
@@ -240,7 +236,7 @@ class ConnectedManagers:
                         node=node_id,
                     )
                     return msgspec.msgpack.decode(response, type=wire.NetworkReport)
-        raise NotFound("no manager has a session with it", ("node", node_id))
+        raise NotFound("the node is not connected to any manager", ("node", node_id))
 
     async def usage(
         self, since: int, step: int, services: frozenset[str] | None
@@ -291,7 +287,9 @@ class ConnectedManagers:
             await asyncio.gather(*probes, return_exceptions=True)
         if unreachable:
             managers = f"the manager{'s' if len(unreachable) > 1 else ''} at {', '.join(sorted(unreachable))}"
-            raise Unavailable(f"no other manager has a session with it, and {managers} did not answer in time")
+            raise Unavailable(
+                f"the node is not connected to any reachable manager, and {managers} did not respond in time"
+            )
 
     async def _probe(self, address: str) -> tuple[str, bool]:
         try:
@@ -321,12 +319,12 @@ async def read_log_frames(stream: aiohttp.StreamReader) -> AsyncGenerator[wire.L
         while True:
             size = int.from_bytes(await stream.readexactly(LENGTH_PREFIX_BYTES), "big")
             if size > MAX_CHUNK_BYTES:
-                raise aiohttp.ClientPayloadError("a chunk is too large")
+                raise aiohttp.ClientPayloadError("log chunk is too large")
             chunk = msgspec.msgpack.decode(await stream.readexactly(size), type=wire.LogChunk)
             yield chunk
             if chunk.end:
                 return
     except (asyncio.IncompleteReadError, aiohttp.ClientError, OSError, msgspec.MsgspecError):
         yield wire.LogChunk(
-            id="", end=True, error="the connection to the manager of the task's node was lost", lost=True
+            id="", end=True, error="lost connection to the manager that serves the task's node", lost=True
         )

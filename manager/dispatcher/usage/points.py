@@ -31,7 +31,6 @@ def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]
 
 
 def accumulate_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) -> None:
-    """Add `point`, weighted by `share`, to `into`."""
     for sums, samples in ((into.services, point.services), (into.nodes, point.nodes)):
         if not sums and share == 1.0:  # fast path, since there can be a thousand services
             sums.update(samples)

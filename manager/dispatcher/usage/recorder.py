@@ -83,10 +83,7 @@ class UsageRecorder:
         return resample_points((filter_point(point, services) for point in points), step)
 
     def _take_unwritten(self, until: int) -> list[UsagePoint]:
-        """Remove and return the points that start before `until`.
-
-        Reporters are tracked longer, since a reconnecting node resends an hour.
-        """
+        """Pop the points that start before `until`. Reporters are tracked longer, since a reconnecting node resends an hour."""
         points = [self._unwritten.pop(at) for at in sorted(self._unwritten) if at < until]
         self._reporters = {at: nodes for at, nodes in self._reporters.items() if at > self._clock() - DAY}
         return points
@@ -103,7 +100,7 @@ class UsageRecorder:
                 with open(file, "ab") as lines:
                     lines.write(msgspec.json.encode(point) + b"\n")
         except OSError as error:
-            log.warning("what services use could not be written", reason=str(error))
+            log.warning("failed to write usage history", reason=str(error))
 
     def _compact_files(self, today: int) -> None:
         """Delete expired files and downsample older ones. Runs once a day."""

@@ -68,11 +68,11 @@ class ClusterBackupEndpoints:
 
     def _check_can_restore(self) -> None:
         if self._store.view().count(Service):
-            raise Conflict("this node's cluster has services: a backup is restored on a node that has none")
+            raise Conflict("cannot restore a backup while this cluster has services: use a node without services")
         if current_store_location(self._settings).store != "raft":
             raise Conflict(
-                "this node's state is not in its own Raft log: start it without --store, restore, and then move the state by "
-                "`shoal cluster migrate`"
+                "cannot restore a backup into an external store: start the daemon without --store, restore the "
+                "backup, then run `shoal cluster migrate`"
             )
 
     def _stage_log(self, restored: RestoredState, request: cluster_backup.PrepareRestoreRequest) -> None:
@@ -88,7 +88,7 @@ def _parse_restore_request(data: bytes) -> cluster_backup.PrepareRestoreRequest:
     try:
         request = msgspec.msgpack.decode(data, type=cluster_backup.PrepareRestoreRequest)
     except msgspec.DecodeError as error:
-        raise InvalidArgument(f"the request to restore cannot be read: {error}") from None
+        raise InvalidArgument(f"invalid restore request: {error}") from None
     if len(request.log_key) != KEY_SIZE:
-        raise InvalidArgument(f"the log's key has {len(request.log_key)} bytes, not {KEY_SIZE}")
+        raise InvalidArgument(f"invalid log key: expected {KEY_SIZE} bytes, got {len(request.log_key)}")
     return request

@@ -44,7 +44,7 @@ async def capture_backup(store: StateStore, vault: Vault) -> tuple[Cluster, Back
     revision, encode = store.capture_snapshot()
     cluster = _require_cluster(store.view())
     if cluster.key and vault.find_key(cluster.key) is None:
-        raise Unavailable("this manager has still to get the cluster's new key: ask another one, or try again")
+        raise Unavailable("this manager has not received the new cluster key yet: try again, or use another manager")
     state = await asyncio.to_thread(encode)
     return cluster, BackupContent(cluster_key=vault.key, other_keys=vault.other_keys, revision=revision, state=state)
 
@@ -55,7 +55,7 @@ def build_restored_state(content: BackupContent, node_id: str, address: str) -> 
     try:
         machine.restore(content.revision, content.state)
     except msgspec.DecodeError as error:
-        raise InvalidArgument(f"the backup holds no state that this version can read: {error}") from None
+        raise InvalidArgument(f"this release cannot read the cluster state in the backup: {error}") from None
     now = datetime.now(UTC)
     view, index = LiveView(machine.tables, now), content.revision + REVISION_GAP
     changes = [*_restore_changes(view, Vault(content.cluster_key, content.other_keys), node_id, address)]
@@ -81,8 +81,7 @@ def _restore_changes(view: View, vault: Vault, node_id: str, address: str) -> It
 
 
 def _require_cluster(view: View) -> Cluster:
-    """Return the Cluster object. Raises InvalidArgument if there is none."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
-        raise InvalidArgument("the state holds no cluster")
+        raise InvalidArgument("the state does not contain a cluster")
     return cluster

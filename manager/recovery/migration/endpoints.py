@@ -86,8 +86,7 @@ def require_reachable_managers(view: View, node_id: str) -> dict[str, str]:
         status = node.manager_status
         if node.id != node_id and (status is None or status.reachability != "reachable"):
             raise Unavailable(
-                f"manager {node_name(node)} does not answer: "
-                "bring it back, or demote it, before the cluster's state moves",
+                f"manager {node_name(node)} is unreachable: recover or demote it before migrating the store",
                 ("node", node.id),
             )
     return {node.id: node.manager_status.addr if node.manager_status else "" for node in managers}
@@ -96,8 +95,8 @@ def require_reachable_managers(view: View, node_id: str) -> dict[str, str]:
 def _validate_destination(target: StoreLocation, current: StoreLocation) -> None:
     check_store(target.store, target.prefix)
     if "memory" in (target.store, current.store):
-        raise InvalidArgument("a store in memory cannot be moved: it is for tests")
+        raise InvalidArgument("the in-memory store is for tests only and does not support migration")
     if target.store == "raft" and current.store == "raft":
-        raise Conflict("the cluster's state is in its managers already")
+        raise Conflict("cluster state is already stored in Raft")
     if (target.store, target.prefix) == (current.store, current.prefix):
-        raise Conflict(f"the cluster's state is in {current.store} already, below {current.prefix}")
+        raise Conflict(f"cluster state is already stored in {current.store} under {current.prefix}")

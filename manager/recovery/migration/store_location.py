@@ -31,7 +31,6 @@ def current_store_location(settings: Settings) -> StoreLocation:
 
 
 def with_current_store(settings: Settings) -> Settings:
-    """Return the settings with the current store location applied."""
     location = current_store_location(settings)
     return replace(settings, store=location.store, store_prefix=location.prefix or settings.store_prefix)
 
@@ -41,7 +40,6 @@ def migration_destination(move: StoreMove) -> StoreLocation:
 
 
 def save_store_location(root: Path, location: StoreLocation) -> None:
-    """Write the store location durably."""
     path = root / LOCATION_FILE
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_file(path, msgspec.json.encode(location))

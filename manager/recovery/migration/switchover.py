@@ -33,7 +33,7 @@ class StoreRedirect(Exception):
     """Signals that the manager must switch to another store, although its own log contains no migration entry."""
 
     def __init__(self, place: StoreLocation) -> None:
-        super().__init__(f"the cluster's state lies in {place.store}")
+        super().__init__(f"cluster state is stored in {place.store}")
         self.location = place
 
 
@@ -56,11 +56,8 @@ async def serve_across_migrations(
 async def poll_store_location(
     settings: Settings, managers: Callable[[], Iterable[str]], context: ssl.SSLContext, lost: Callable[[], bool]
 ) -> None:
-    """Poll the other managers (host:port) for the store's location whenever `lost()` is true.
-
-    Raises StoreRedirect if it has changed.
-
-    A manager is lost if it missed a migration, which leaves its Raft log without a leader, or if its settings name the wrong
+    """Poll the other managers (host:port) for the store's location while `is_orphaned()`. Raises StoreRedirect if it has changed.
+    A manager is orphaned if it missed a migration, which leaves its Raft log without a leader, or if its settings name the wrong
     store.
     """
     current = current_store_location(settings)
@@ -77,7 +74,7 @@ async def _fetch_location(address: str, context: ssl.SSLContext) -> StoreLocatio
         response = await requests.call_manager_once("GET", address, STORE_LOCATION_PATH, context)
         return msgspec.json.decode(response, type=StoreLocation)
     except (ShoalError, msgspec.DecodeError) as error:
-        log.info("a manager does not tell where the state lies", asked=address, error=str(error))
+        log.info("failed to get store location from manager", asked=address, error=str(error))
         return None
 
 
@@ -92,7 +89,7 @@ async def _switch_store(
     save_store_location(settings.root, location)
     if previous.store == "raft" and location.store != "raft":
         await asyncio.to_thread(shutil.rmtree, settings.root / "raft", ignore_errors=True)
-    log.info("the cluster's state moved", to=location.store, prefix=location.prefix)
+    log.info("migrated cluster state", to=location.store, prefix=location.prefix)
 
 
 async def _seed_new_log(settings: Settings, node_id: str, moved: StoreMoved, log_keys: Sequence[bytes]) -> None:
@@ -116,7 +113,7 @@ async def _seed_new_log(settings: Settings, node_id: str, moved: StoreMoved, log
             async with create_etcd_client(settings, move.store) as client:
                 return await seed_etcd_log(client, move.prefix, move.token, moved.index, state)
         except Unavailable as error:
-            log.warning("the cluster's state cannot be written to etcd yet", error=error.message)
+            log.warning("failed to write cluster state to etcd, will retry", error=error.message)
             await asyncio.sleep(RETRY_DELAY)
 
 

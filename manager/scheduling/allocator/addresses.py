@@ -53,7 +53,6 @@ class AddressPool:
             self._cursor = address + 1
 
     def contains(self, address: int, version: int) -> bool:
-        """Return whether the address is in this pool's subnet."""
         low, high = int(self.subnet.network_address), int(self.subnet.broadcast_address)
         return self.subnet.version == version and low <= address <= high
 
@@ -82,10 +81,7 @@ class AddressPool:
 
 
 class AddressAllocator:
-    """Allocates addresses on one network, starting from the state in `view`.
-
-    `but` is the ID of an attached container whose addresses count as free.
-    """
+    """Allocates addresses on one network. The addresses of the attached container with ID `exclude` count as free."""
 
     def __init__(self, view: View, network: Network, *, but: str = "") -> None:
         self.network = network
@@ -121,7 +117,9 @@ class AddressAllocator:
         for version in self._pools_by_family():
             if version not in allocated:
                 if not (address := self._allocate_in_family(version, allocated)):
-                    raise Conflict(f"no address is free on network {name}: remove containers or use a larger subnet")
+                    raise Conflict(
+                        f"no available addresses on network {name}: remove containers or use a larger subnet"
+                    )
                 allocated[version] = address
         return list(allocated.values())
 

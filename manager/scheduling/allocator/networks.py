@@ -63,7 +63,6 @@ def overlay_subnets(view: View, exclude: str = "") -> Iterator[Subnet]:
 
 
 def subnets_with_networks(view: View, exclude: str = "") -> Iterator[tuple[Network, Subnet]]:
-    """Yield (network, subnet) for all overlay networks, except the network with ID `exclude`."""
     for network in view.all(Network):
         pools = network.ipam.config or (network.spec.ipam.config if network.spec.ipam else [])
         if network.id != exclude and network.spec.driver == "overlay":
@@ -80,7 +79,6 @@ def _lingering_subnets(view: View) -> Iterator[Subnet]:
 
 
 def _node_addresses(view: View) -> Iterator[Subnet]:
-    """Yield the nodes' own addresses, as single-host networks."""
     for node in view.all(Node):
         for address in (node.status.addr, node.manager_status.addr.rpartition(":")[0] if node.manager_status else ""):
             with suppress(ValueError):  # empty, or a hostname

@@ -62,9 +62,8 @@ def _describe_overlap(host_subnet: str, overlays: Iterable[tuple[Network, Subnet
     for network, subnet in overlays:
         if subnet.overlaps(ip_network(host_subnet)):
             return (
-                f"this node's machine is in {host_subnet}, and network {network.spec.name} has {subnet}: "
-                "not all of both is reached from here; "
-                "create the network again with another subnet"
+                f"host subnet {host_subnet} overlaps subnet {subnet} of network {network.spec.name}, so some "
+                "addresses are unreachable from this node; recreate the network with a different subnet"
             )
     return ""
 
@@ -79,8 +78,8 @@ def ingress_exhaustion_warnings(view: View) -> dict[str, str]:
     ):
         return {}
     text = (
-        f"no address is free on network {network.spec.name}: published ports of this node lead to its own tasks only; "
-        "remove tasks, or create the network again with a larger subnet"
+        f"no available addresses on network {network.spec.name}: this node's published ports route only to its own "
+        "tasks; remove tasks, or recreate the network with a larger subnet"
     )
     return {node.id: text for node in waiting}
 

@@ -47,7 +47,7 @@ class NetworkAllocators:
         if allocated is None:
             name = allocator.network.spec.name
             raise Conflict(
-                f"no address is free on network {name}: remove tasks or use a larger subnet", ("network", id)
+                f"no available addresses on network {name}: remove tasks or use a larger subnet", ("network", id)
             )
         return allocated
 
@@ -86,7 +86,7 @@ def is_endpoint_allocated(view: View, service: Service) -> bool:
 
 
 def all_published_ports(view: View, but: str) -> Iterable[tuple[Service, PortConfig]]:
-    """Yield the published ports of all services except the one with ID `but`."""
+    """Yield the published ports of all services except the one with ID `exclude`."""
     for service in view.all(Service):
         if service.id != but:
             yield from ((service, port) for port in ports_of_service(service))
@@ -145,7 +145,9 @@ def _with_published_port(
 def _free_port(taken: set[tuple[str, int]], protocol: str) -> int:
     number = next((port for port in DYNAMIC_PORTS if (protocol, port) not in taken), 0)
     if not number:
-        raise Conflict(f"all {protocol} ports from {DYNAMIC_PORTS[0]} to {DYNAMIC_PORTS[-1]} are published: name one")
+        raise Conflict(
+            f"all {protocol} ports from {DYNAMIC_PORTS[0]} to {DYNAMIC_PORTS[-1]} are in use: specify a published port"
+        )
     return number
 
 

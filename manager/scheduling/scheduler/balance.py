@@ -40,9 +40,8 @@ def plan_moves(
     view: View, loads: Iterable[NodeLoad], limit: int, exclude: Collection[str] = (), *, at_once: bool = False
 ) -> list[TaskMove]:
     """Return up to `limit` moves.
-
-    `loads` covers all nodes, and `exclude` lists the IDs of services to skip. With `at_once`, the moves will run concurrently, so
-    each service is limited to its update parallelism.
+    `loads` covers all nodes, and `exclude` lists the IDs of services to skip. With `concurrent`, each service is limited to its update
+    parallelism.
     """
     simulation = SimulatedLoads(loads)
     services = sorted(view.all(Service), key=lambda service: service.spec.name)
@@ -70,16 +69,16 @@ def unmovable_reason(service: Service) -> str:
     """Return why the service's tasks cannot be replaced now or cannot safely run twice, or "" if they may move."""
     status, update = service.update_status, service.spec.update_config or UpdateConfig()
     if service_mode_name(service) != "replicated":
-        return "only those of replicated services move"
+        return "only replicated services are rebalanced"
     if service.stopped or service.pending_delete:
-        return "it is stopped"
+        return "the service is stopped"
     if service.spec.one_by_one:
-        return "they start one by one"
+        return "replicas start one by one"
     if awaits_dependencies(service) or service.trial or (status is not None and status.completed_at is None):
-        return "its update is not over"
+        return "an update has not completed"
     is_singleton = (desired_replicas(service.spec.mode) or 0) < 2 and update.order != "start-first"
     return _node_affinity_reason(service.spec) or (
-        "there is one replica, and updates are not start-first" if is_singleton else ""
+        "the service has one replica and its update order is not start-first" if is_singleton else ""
     )
 
 
@@ -88,11 +87,11 @@ def _node_affinity_reason(spec: ServiceSpec) -> str:
     container, ports = spec.task_template.container_spec, spec.endpoint_spec.ports if spec.endpoint_spec else ()
     networks = (*spec.task_template.networks, *spec.networks)
     if any(map(_has_local_data, container.mounts if container else ())):
-        return "they have data on their node"
+        return "the service uses node-local storage"
     if any(port.publish_mode == "host" for port in ports):
-        return "they have ports of their node"
+        return "the service publishes host-mode ports"
     if any(n.ipv4_address or n.ipv6_address or n.mac_address for n in networks):
-        return "they have addresses of their own"
+        return "the service uses static addresses"
     return ""
 
 
@@ -154,10 +153,7 @@ class ServiceSpread:
                 self._counts[branch[:depth]] += load.services[self._id]
 
     def improves_balance(self, source: NodeLoad, target: NodeLoad, even_totals: bool) -> bool:
-        """Return whether moving a task to `target` improves the spread.
-
-        With `even_totals`, evening out the nodes' total task counts also qualifies.
-        """
+        """Return whether moving a task to `target` improves the spread or, with `even_totals`, evens out the total task counts."""
         src, dst = self.branch(source), self.branch(target)
         if src != dst:
             depth = next(depth for depth in count(1) if src[:depth] != dst[:depth])
@@ -212,10 +208,7 @@ def _best_move(
 
 
 def _busiest_per_branch(spread: ServiceSpread, sources: Iterable[NodeLoad]) -> Iterable[NodeLoad]:
-    """Return the most loaded node of each branch.
-
-    If moving a task from it does not help, moving one from another node of the branch cannot either.
-    """
+    """Return the most loaded node of each branch. If moving a task from it does not help, no other node of the branch will."""
     busiest: dict[tuple[str, ...], NodeLoad] = {}
     for source in sources:
         busiest.setdefault(spread.branch(source), source)

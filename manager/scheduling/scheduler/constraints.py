@@ -63,7 +63,6 @@ def fits_platform(node: Node, platforms: list[Platform]) -> bool:
 
 
 def normalize_architecture(name: str) -> str:
-    """Convert a kernel or Go architecture name to the Go name."""
     return _GO_ARCHITECTURES.get(name.lower(), name.lower())
 
 

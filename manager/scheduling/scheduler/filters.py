@@ -56,7 +56,11 @@ class ConstraintFilter:
 
     def explain(self, count: int, *, alone: bool) -> str:
         unmet = " and ".join(text for text in self._constraints if text in self._unmet)
-        return f"no node has {unmet}" if alone else f"{_format_node_count(count)} without {unmet}"
+        return (
+            f"no node satisfies {unmet}"
+            if alone
+            else f"constraint {unmet} not satisfied on {_format_node_count(count)}"
+        )
 
 
 class PlatformFilter:
@@ -74,7 +78,10 @@ class PlatformFilter:
 
     def explain(self, count: int, *, alone: bool) -> str:
         supported = " or ".join(map(_format_platform, self._platforms))
-        return f"the image is for {supported}, and {_format_node_count(count)} for {' or '.join(sorted(self._rejected_platforms))}"
+        return (
+            f"unsupported platform {' or '.join(sorted(self._rejected_platforms))} on {_format_node_count(count)}: "
+            f"the image requires {supported}"
+        )
 
 
 class PinnedNodeFilter:
@@ -87,7 +94,7 @@ class PinnedNodeFilter:
         return load.node.id == self._pin.node_id
 
     def explain(self, count: int, *, alone: bool) -> str:
-        return self._pin.reason or f"only node {self._pin.node_id} will do"
+        return self._pin.reason or f"task is pinned to node {self._pin.node_id}"
 
 
 class HostPortFilter:
@@ -106,7 +113,7 @@ class HostPortFilter:
 
     def explain(self, count: int, *, alone: bool) -> str:
         ports = ", ".join(f"{port}/{protocol}" for protocol, port in sorted(self._conflicts))
-        return f"other tasks have port {ports} on {_format_node_count(count)}"
+        return f"host-mode port {ports} already in use on {_format_node_count(count)}"
 
 
 class NetworkCapacityFilter:
@@ -121,7 +128,7 @@ class NetworkCapacityFilter:
         return all(load.networks[id] < MAX_NETWORK_TASKS for id in self._network_ids)
 
     def explain(self, count: int, *, alone: bool) -> str:
-        return f"{_format_node_count(count)} with {MAX_NETWORK_TASKS} tasks on one of its networks, the most that a node can have"
+        return f"limit of {MAX_NETWORK_TASKS} tasks per network reached on {_format_node_count(count)}"
 
 
 class FeatureFilter:
@@ -139,9 +146,7 @@ class FeatureFilter:
         return not missing
 
     def explain(self, count: int, *, alone: bool) -> str:
-        return (
-            f"{_format_node_count(count)} with an older release that does not know {', '.join(sorted(self._missing))}"
-        )
+        return f"{_format_node_count(count)} with an older release that does not support {', '.join(sorted(self._missing))}"
 
 
 class ExternalVolumeFilter:
@@ -159,17 +164,14 @@ class ExternalVolumeFilter:
     def explain(self, count: int, *, alone: bool) -> str:
         names = ", ".join(sorted(self._names))
         return (
-            f"no node has the external volume {names}"
+            f"external volume {names} not found on any node"
             if alone
-            else f"{_format_node_count(count)} without external volume {names}"
+            else f"external volume {names} not found on {_format_node_count(count)}"
         )
 
 
 class VolumeLocalityFilter:
-    """Requires the node to have the data of the task's volumes, unless no node has it yet.
-
-    It takes the IDs of the nodes that have each volume, by volume name, and a callback that formats the explanation.
-    """
+    """Requires the node to have the data of the task's volumes, unless no node has it yet. `volume_nodes` maps names to node IDs."""
 
     fixed = False
 
@@ -207,7 +209,7 @@ class MaxReplicasFilter:
 
     def explain(self, count: int, *, alone: bool) -> str:
         tasks = "1 task" if self._limit == 1 else f"{self._limit} tasks"
-        return f"max replicas per node: {_format_node_count(count)} {'has' if count == 1 else 'have'} {tasks}"
+        return f"max replicas per node limit reached: {_format_node_count(count)} {'has' if count == 1 else 'have'} {tasks}"
 
 
 def placement_filters(placement: Placement) -> Iterator[NodeFilter]:
@@ -257,8 +259,7 @@ def task_filters(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
 
 class FilterPipeline:
     """Runs nodes through the filters while a group is being placed, and counts each filter's rejections for the error message.
-
-    The iterable of unschedulable nodes is consumed only when `reason` is read.
+    `unschedulable` is consumed only when `reason` is read.
     """
 
     def __init__(self, filters: Iterable[NodeFilter], away: Iterable[NodeLoad]) -> None:

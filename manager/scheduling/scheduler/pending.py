@@ -74,7 +74,6 @@ class RecentFailures:
                 del self._services[before.service_id]
 
     def faulty_nodes(self, service_id: str, now: datetime) -> frozenset[str]:
-        """Return the IDs of the nodes on which the service's tasks have recently failed repeatedly."""
         failed = self._services.get(service_id, {}).values()
         counts = Counter(node for node, when in failed if now - when < FAILURE_WINDOW)
         return frozenset(node for node, count in counts.items() if count >= FAILURE_THRESHOLD)

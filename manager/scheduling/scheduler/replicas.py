@@ -57,21 +57,24 @@ def replica_shortage_reason(view: View, placement: VolumeHome) -> str:
         if node.id != placement.node_id and node.id not in placement.copies:
             by_reason.setdefault(_ineligibility_reason(view, placement, node), []).append(node_name(node))
     if not by_reason:
-        return "there is no other node for a copy"
-    return f"no other node can have a copy: {'; '.join(f'{reason}: {summarize_names(names)}' for reason, names in by_reason.items())}"
+        return "no other node is available for a replica"
+    return (
+        "no other node is eligible for a replica: "
+        f"{'; '.join(f'{reason}: {summarize_names(names)}' for reason, names in by_reason.items())}"
+    )
 
 
 def _ineligibility_reason(view: View, placement: VolumeHome, node: Node) -> str:
     if node.status.state != "ready":
         return "not ready"
     if not can_host_volumes(node):
-        return "takes no tasks" if node.spec.availability != "active" else "of an earlier release"
+        return "paused or drained" if node.spec.availability != "active" else "older release"
     if not satisfies_constraints(view, placement, node):
-        return "not for its services"
+        return "placement constraints not satisfied"
     return (
-        "chosen soon"
+        "pending selection"
         if has_free_space(placement, node)
-        else f"too little free space for {format_size(volume_size(placement), 3)}"
+        else f"insufficient free space for {format_size(volume_size(placement), 3)}"
     )
 
 
@@ -106,10 +109,7 @@ def select_replica_nodes(view: View, placement: VolumeHome, preferred: Container
 
 
 def next_replica_check(view: View, placement: VolumeHome) -> datetime | None:
-    """Return when to reconsider the replica nodes, because a down node's grace period expires or a node's disk is full.
-
-    Return None otherwise.
-    """
+    """Return when to reconsider the replica nodes because a down node's grace period expires or a disk is full, or None."""
     nodes = [node for id in placement.copies if (node := view.get(Node, id))]
     deadlines = [node.updated_at + DOWN_NODE_GRACE_PERIOD for node in nodes if node.status.state != "ready"]
     deadlines += [view.now + DOWN_NODE_GRACE_PERIOD for node in nodes if node.description.room == 0]

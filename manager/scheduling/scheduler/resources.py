@@ -36,9 +36,13 @@ class ResourceFilter:
         amounts = self._requested_amounts()
         if missing := [kind for kind in amounts if self._lacking[kind] == count]:
             return "; ".join(
-                f"{kind}: wants {_format_amount(kind, amounts[kind])}, {self._describe_free(kind)}" for kind in missing
+                f"insufficient {kind}: {_format_amount(kind, amounts[kind])} requested, {self._describe_free(kind)}"
+                for kind in missing
             )
-        return f"no node has all of it free: {', '.join(f'{kind} {_format_amount(kind, amount)}' for kind, amount in amounts.items())}"
+        return (
+            "no single node has all requested resources available: "
+            f"{', '.join(f'{kind} {_format_amount(kind, amount)}' for kind, amount in amounts.items())}"
+        )
 
     def _record_shortage(self, load: NodeLoad) -> None:
         for kind, amount in self._requested_amounts().items():
@@ -47,13 +51,16 @@ class ResourceFilter:
             self._lacking[kind] += free < amount
 
     def _requested_amounts(self) -> dict[str, int]:
-        """Return the nonzero reservations by resource kind."""
         generic = {resource_kind(r): r.discrete.value if r.discrete else 1 for r in self._reservation.generic_resources}
         amounts = {CPUS: self._reservation.nano_cpus, MEMORY: self._reservation.memory_bytes, **generic}
         return {kind: amount for kind, amount in amounts.items() if amount}
 
     def _describe_free(self, kind: str) -> str:
-        return f"at most {_format_amount(kind, self._max_free[kind])} free" if self._max_free[kind] > 0 else "none free"
+        return (
+            f"at most {_format_amount(kind, self._max_free[kind])} available"
+            if self._max_free[kind] > 0
+            else "none available"
+        )
 
 
 def _free_amount(load: NodeLoad, kind: str) -> int:

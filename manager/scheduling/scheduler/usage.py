@@ -62,7 +62,6 @@ class NodeLoadCache:
         self._assumed: dict[str, str] = {}
 
     def invalidate(self, node_id: str) -> None:
-        """Drop a node's cached load, because the node or its set of tasks has changed."""
         self._loads.pop(node_id, None)
         self._all = None
 
@@ -137,7 +136,6 @@ def claim_generic_resources(load: NodeLoad, requested: list[GenericResource]) ->
 
 
 def free_generic_resources(load: NodeLoad, kind: str) -> int:
-    """Return how many of the node's generic resources of this kind are unclaimed."""
     offers = [offer for offer in load.node.description.resources.generic_resources if resource_kind(offer) == kind]
     named = sum((kind, offer.named.value) not in load.named for offer in offers if offer.named)
     return named + sum(offer.discrete.value for offer in offers if offer.discrete) - load.discrete[kind]

@@ -31,7 +31,7 @@ class LogApplier:
     def __init__(
         self, client: EtcdClient, keys: KeyLayout, machine: Machine, applied: Callable[[bytes, ApplyResults], None]
     ) -> None:
-        """Call `applied` with each frame's name and the results of its entries."""
+        """Call `on_applied` with each frame's name and the results of its entries."""
         self._client = client
         self._keys = keys
         self._machine = machine
@@ -67,17 +67,16 @@ class LogApplier:
                 async with asyncio.timeout(None) as self._watch_timeout:
                     await self._watch()
             except RevisionCompacted:
-                log.info("etcd was compacted beyond this manager's watch: reading the store again")
+                log.info("etcd compacted the watched revision, reloading the store")
                 await self._reload()
             except TimeoutError:
-                log.warning("the watch on etcd fell behind, watching again")
+                log.warning("etcd watch fell behind, restarting it")
             except Unavailable as error:
-                log.warning("the watch on etcd ended, watching again", error=error.message)
+                log.warning("etcd watch ended, restarting it", error=error.message)
             self._watch_timeout = None
             await asyncio.sleep(RETRY_DELAY)
 
     async def wait_for_revision(self, revision: int) -> None:
-        """Wait until everything up to `revision` is applied."""
         if revision > self.revision:
             future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiters.append((revision, future))
@@ -93,7 +92,7 @@ class LogApplier:
         try:
             await self.load()
         except Unavailable as error:
-            log.warning("etcd does not answer: reading the store again later", error=error.message)
+            log.warning("failed to reload the store from etcd, will retry", error=error.message)
 
     async def _watch(self) -> None:
         async with aclosing(self._client.watch(self._keys.log, self.revision + 1, puts_only=True)) as stream:
@@ -137,10 +136,10 @@ class LogApplier:
         """Verify that this replica has applied exactly as many entries as etcd holds up to its revision."""
         if loaded.revision < self.revision:
             raise ShoalError(
-                f"etcd is at revision {loaded.revision}, this manager saw {self.revision} already: "
-                "etcd lost changes or was restored, so the manager reads it again from the beginning"
+                f"etcd revision went back from {self.revision} to {loaded.revision}: etcd lost data or was "
+                "restored; the manager will reload the store"
             )
         if self.revision >= loaded.pointer.revision and self.epoch:
             counts = (len(frame.entries) for frame in loaded.frames if frame.revision <= self.revision)
             if loaded.pointer.index + sum(counts) != self.index:
-                raise ShoalError(f"this manager applied {self.index} entries of the log in etcd, which holds others")
+                raise ShoalError(f"log in etcd does not match the {self.index} entries that this manager has applied")

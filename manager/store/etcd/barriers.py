@@ -38,7 +38,7 @@ class ReadBarriers:
             async with asyncio.timeout(self._timeout):
                 await self._wait_for_revision(await future)
         except TimeoutError:
-            raise Unavailable("etcd does not answer in time: the committed state is unknown") from None
+            raise Unavailable("timed out reading the latest committed state from etcd") from None
 
     async def run(self) -> None:
         """Serve waiting readers until cancelled. Raises ShoalError if etcd's revision went backward."""
@@ -50,7 +50,7 @@ class ReadBarriers:
                 batch, self._readers = self._readers, []
                 await self._read_head_revision(batch)
         finally:
-            closed = Unavailable("the log is closed: it cannot tell what is committed")
+            closed = Unavailable("cannot read the committed state: the log is closed")
             for future in (f for f in (*batch, *self._readers) if not f.done()):
                 future.set_exception(closed)
 
@@ -61,7 +61,7 @@ class ReadBarriers:
             try:
                 await self.barrier()
             except Unavailable as error:
-                log.warning("changes in etcd cannot be read now", error=error.message)
+                log.warning("failed to read changes from etcd", error=error.message)
 
     async def _read_head_revision(self, readers: list[asyncio.Future[int]]) -> None:
         applied = self._follower.revision
@@ -73,8 +73,8 @@ class ReadBarriers:
             return
         if head.header.revision < applied:
             raise ShoalError(
-                f"etcd is at revision {head.header.revision}, this manager saw {applied} already: "
-                "etcd lost changes or was restored, so the manager reads it again from the beginning"
+                f"etcd revision went back from {applied} to {head.header.revision}: etcd lost data or was restored; "
+                "the manager will reload the store"
             )
         for future in (f for f in readers if not f.done()):
             future.set_result(head.first.mod_revision)

@@ -86,7 +86,7 @@ class EtcdClient:
             except _ResponseTooLarge:
                 if limit == 1:
                     raise ShoalError(
-                        "etcd's gateway does not carry a single key of the store: raise its limits"
+                        "a store key exceeds the etcd gateway's response size limit: raise the limit"
                     ) from None
                 limit = max(limit // 4, 1)
                 continue
@@ -126,7 +126,7 @@ class EtcdClient:
                 async for line in _read_lines(response):
                     yield self._parse_watch_line(line)
         except (ClientError, OSError, TimeoutError, _RetryableError) as error:
-            raise Unavailable(f"the watch on etcd {url} ended: {error}") from None
+            raise Unavailable(f"watch on etcd {url} ended: {error}") from None
         finally:
             self._switch_member(url)
 
@@ -173,8 +173,8 @@ class EtcdClient:
     def _check_cluster(self, cluster: int) -> None:
         if cluster and self._cluster_id and cluster != self._cluster_id:
             raise ShoalError(
-                f"etcd at {', '.join(self._urls)} is another cluster than it was ({cluster:x}, not {self._cluster_id:x}): "
-                "was it recreated or restored? The manager reads it again from the beginning"
+                f"cluster ID of etcd at {', '.join(self._urls)} changed from {self._cluster_id:x} to {cluster:x}: "
+                "etcd was recreated or restored; the manager will reload the store"
             )
         self._cluster_id = self._cluster_id or cluster
 
@@ -185,7 +185,7 @@ class EtcdClient:
     def _unavailable_error(self, error: Exception) -> Unavailable:
         reason = str(error) or type(error).__name__
         return Unavailable(
-            f"no member of etcd at {', '.join(self._urls)} answers ({reason}): is it running, with a quorum?"
+            f"etcd at {', '.join(self._urls)} is unavailable ({reason}): check that it is running and has a quorum"
         )
 
 
@@ -198,13 +198,11 @@ def _parse_error(body: bytes) -> Exception:
     if failure.code == _OUT_OF_RANGE and "compacted" in text:
         return RevisionCompacted()
     if failure.code == _RESOURCE_EXHAUSTED and "space exceeded" in text:
-        return NoSpace(
-            "etcd's database is full: compact and defragment it, or raise its quota; then changes work again"
-        )
+        return NoSpace("etcd database is full: compact and defragment it, or raise its quota")
     if failure.code == _RESOURCE_EXHAUSTED and "larger than max" in text:
         return _ResponseTooLarge()
     if failure.code in _PERMANENT_ERRORS:
-        return _PERMANENT_ERRORS[failure.code](f"etcd refused a request of the store: {text}")
+        return _PERMANENT_ERRORS[failure.code](f"etcd rejected the request: {text}")
     return _RetryableError(text)
 
 
@@ -220,4 +218,4 @@ async def _read_lines(response: ClientResponse) -> AsyncIterator[bytes]:
             if text:
                 yield text
         pending.append(rest)
-    raise _RetryableError("the connection was closed")
+    raise _RetryableError("connection closed")

@@ -54,7 +54,7 @@ class Compactor:
             try:
                 await self._compact(follower)
             except (Unavailable, NoSpace) as error:
-                log.warning("no snapshot could be taken in etcd", error=error.message)
+                log.warning("failed to save snapshot to etcd", error=error.message)
                 await asyncio.sleep(RETRY_DELAY)
 
     def _should_snapshot(self, applier: LogApplier) -> bool:
@@ -65,7 +65,7 @@ class Compactor:
         fence, epoch = self._election.fencing_token(), applier.epoch
         index, revision, encode = applier.index, applier.revision, self._machine.snapshot()
         if not fence:
-            raise Unavailable("this manager is not the leader any more")
+            raise Unavailable("this manager is no longer the leader")
         state = await asyncio.to_thread(encode)
         written = await write_snapshot(self._client, self._keys, state)
         pointer = replace(written, index=index, revision=revision, previous=epoch, origin=applier.pointer.origin)
@@ -83,7 +83,7 @@ class Compactor:
         self.snapshots_taken += response.succeeded
         self.force_snapshot = self.force_snapshot and not response.succeeded
         await applier.wait_for_revision(response.header.revision if response.succeeded else 0)
-        log.info("took a snapshot in etcd", index=index, parts=pointer.parts, counts=response.succeeded)
+        log.info("saved snapshot to etcd", index=index, parts=pointer.parts, counts=response.succeeded)
 
 
 async def write_snapshot(client: EtcdClient, keys: KeyLayout, state: bytes) -> SnapshotPointer:

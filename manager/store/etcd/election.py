@@ -78,17 +78,13 @@ class Election:
         return list(self._known_members)
 
     async def add(self, id: str, address: str) -> None:
-        """Register a manager as a member. Raises Unavailable."""
         await self._client.txn([], [put_op(self._keys.members + id.encode(), address.encode())])
 
     async def remove(self, id: str) -> None:
-        """Remove a manager.
-
-        Raises Unavailable if this manager is not the leader. A leader that removes itself steps down and raises it too.
-        """
+        """Remove a manager. Raises Unavailable if this manager is not the leader, or if it removes itself and steps down."""
         fence = self.fencing_token()
         if not fence:
-            raise Unavailable("this manager does not lead: only the leader can add and remove managers")
+            raise Unavailable("this manager is not the leader: only the leader can add or remove managers")
         keys = [kv.key for kv in await self._read_candidates() if kv.value == id.encode()]
         deletes = [*map(delete_op, keys)]
         if id.encode() != self._member:
@@ -96,7 +92,7 @@ class Election:
         response = await self._client.txn(self.fence_compares(fence), deletes)
         if not response.succeeded or id.encode() == self._member:
             self._step_down()
-            raise Unavailable("this manager is not the leader any more: the new leader removes it")
+            raise Unavailable("this manager is no longer the leader: the new leader will complete the removal")
 
     async def wait_for_leadership(self, wanted: bool) -> None:
         await wait_for_condition(
@@ -112,7 +108,7 @@ class Election:
                 try:
                     await self.refresh(catch_up)
                 except (Unavailable, NotFound, NoSpace) as error:
-                    log.warning("this manager cannot take part in the election now", error=error.message)
+                    log.warning("failed to take part in leader election", error=error.message)
                 await wait_event(self._ttl / 4, self._changed)
 
     async def refresh(self, catch_up: Callable[[], Awaitable[None]]) -> None:
@@ -215,7 +211,7 @@ class Election:
 
     def _step_down(self) -> None:
         if self._fencing_token:
-            log.info("this manager is not the leader any more")
+            log.info("lost leadership")
         self._fencing_token = 0
         self._is_leading.clear()
         self._is_following.set()

@@ -13,10 +13,7 @@ from manager.store.etcd.log import EtcdLog
 
 
 def create_etcd_log(settings: Settings, node_id: str, address: str = "") -> EtcdLog:
-    """Create the log for this node, advertised at `address`.
-
-    Raises InvalidArgument for an invalid store address, prefix or certificate.
-    """
+    """Create this node's log. Raises InvalidArgument for an invalid store address, prefix or certificate."""
     check_store(settings.store, settings.store_prefix)
     urls = etcd_urls(settings.store, tls=bool(settings.store_ca))
     return EtcdLog(urls, settings.store_prefix, node_id, address=address, context=_tls_context(settings))
@@ -35,5 +32,5 @@ def _tls_context(settings: Settings) -> ssl.SSLContext:
         if settings.store_cert:
             context.load_cert_chain(settings.store_cert, settings.store_key)
     except (OSError, ssl.SSLError) as error:
-        raise InvalidArgument(f"the certificates for etcd cannot be used: {error}") from None
+        raise InvalidArgument(f"failed to load the etcd certificates: {error}") from None
     return context

@@ -21,9 +21,8 @@ from manager.store.etcd.wire import prefix_end
 
 class SnapshotPointer(msgspec.Struct, frozen=True, kw_only=True):
     """Points to the snapshot that covers all entries up to `index`, the last of which was written at `revision`.
-
-    `previous` is the preceding epoch, whose frames still exist. An empty `id` means that there is no snapshot. `origin` is the
-    token of the migration that seeded this log, and `arriving` is true until seeding completes.
+    `previous` is the preceding epoch, whose frames still exist. An empty `id` means that there is no snapshot. `origin` is the token
+    of the migration that seeded this log, and `seeding` is true until that migration has written the state.
     """
 
     index: int = 0
@@ -80,5 +79,4 @@ def part_key(prefix: bytes, number: int) -> bytes:
 
 
 def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
-    """Return the range of all keys under `prefix`."""
     return prefix, prefix_end(prefix)

@@ -62,15 +62,13 @@ class LogLoader:
             response = await self._client.range(self._keys.pointer)
         revision, pointer = response.header.revision, decode_pointer(response.first.value)
         if pointer.arriving:
-            raise Unavailable("the cluster's state is still being moved to etcd: wait until the managers have finished")
+            raise Unavailable("cluster state is still migrating to etcd: wait for the migration to finish")
         state = await self._read_snapshot(pointer, revision) if pointer.id and pointer.revision > applied else None
         kvs = await self._client.read_prefix(self._keys.entries, revision)
         frames = [await self.read_frame(kv, revision) for kv in kvs if kv.mod_revision > pointer.revision]
         complete = [frame for frame in frames if frame is not None]
         if len(complete) < len(frames):
-            raise ShoalError(
-                f"the log in etcd below {self._keys.log.decode()} is damaged: parts of an entry are missing"
-            )
+            raise ShoalError(f"log in etcd under {self._keys.log.decode()} is corrupt: parts of an entry are missing")
         return LoadedLog(
             revision, response.first.mod_revision, pointer, state, sorted(complete, key=lambda f: f.revision)
         )
@@ -87,7 +85,6 @@ class LogLoader:
         return CommittedFrame(name, kv.mod_revision, [b"".join(part.value for part in parts)])
 
     async def _initialize_log(self) -> None:
-        """Create an empty log under an unused prefix."""
         empty = put_op(self._keys.pointer, msgspec.json.encode(SnapshotPointer()))
         await self._client.txn([compare_created(self._keys.pointer, 0)], [empty])
 
@@ -96,8 +93,8 @@ class LogLoader:
         state = b"".join(part.value for part in parts)
         if hashlib.sha256(state).hexdigest() != pointer.digest:
             raise ShoalError(
-                f"the snapshot in etcd below {self._keys.snapshot(pointer.id).decode()} is damaged: "
-                f"{len(parts)} of {pointer.parts} parts are there: restore etcd from its backup"
+                f"snapshot in etcd under {self._keys.snapshot(pointer.id).decode()} is corrupt (found {len(parts)} "
+                f"of {pointer.parts} parts): restore etcd from a backup"
             )
         return state
 
@@ -106,6 +103,6 @@ def decode_pointer(value: bytes) -> SnapshotPointer:
     pointer = _decode_pointer_json(value)
     if pointer.format > FORMAT_VERSION:
         raise ShoalError(
-            f"the log in etcd has format {pointer.format}, which a newer Shoal wrote; this one knows {FORMAT_VERSION}: upgrade it"
+            f"log in etcd has format {pointer.format}, but this release supports only up to {FORMAT_VERSION}: upgrade Shoal on this manager"
         )
     return pointer

@@ -156,13 +156,10 @@ class EtcdLog:
         await self._require_components().election.add(id, address)
 
     async def remove(self, id: str) -> None:
-        """Remove a manager.
-
-        Raises Unavailable if this manager is not the leader. A leader that removes itself steps down and raises it too.
-        """
+        """Remove a manager. Raises Unavailable if this manager is not the leader, or if it removes itself and steps down."""
         await self._require_components().election.remove(id)
 
     def _require_components(self) -> _Components:
         if self._components is None:
-            raise Unavailable("the log is closed: no change can be committed")
+            raise Unavailable("cannot commit changes: the log is closed")
         return self._components

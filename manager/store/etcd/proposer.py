@@ -53,7 +53,7 @@ class Proposer:
     async def propose(self, data: bytes, fence: int = 0) -> int:
         """See Log.propose."""
         if self._pending_count >= MAX_PENDING_PROPOSALS:
-            raise Unavailable(f"{MAX_PENDING_PROPOSALS} changes wait to be committed already: try again in a moment")
+            raise Unavailable(f"too many pending changes (limit {MAX_PENDING_PROPOSALS}): try again later")
         proposal = Proposal(data, fence, asyncio.get_running_loop().create_future())
         self._queue.append(proposal)
         self._wake.set()
@@ -62,7 +62,7 @@ class Proposer:
             async with asyncio.timeout(self._timeout):
                 return await proposal.future
         except TimeoutError:
-            raise Unavailable("etcd did not take the change in time; it may still commit later") from None
+            raise Unavailable("timed out committing the change to etcd; it may still commit later") from None
         finally:
             self._pending_count -= 1
 
@@ -75,7 +75,7 @@ class Proposer:
                     await slots.acquire()
                     group.create_task(self._send(await self._next_batch(), follower, slots))
         finally:
-            closed = Unavailable("the log is closed: no change can be committed")
+            closed = Unavailable("cannot commit changes: the log is closed")
             _fail([*self._queue, *(p for sent in self._sent.values() for p in sent)], closed)
 
     def on_frame_applied(self, name: bytes, results: ApplyResults) -> None:
@@ -119,7 +119,9 @@ class Proposer:
             # A proposal is still pending here only if a snapshot replaced the frame before this replica read it.
             _fail(
                 batch,
-                Unavailable("the change was committed, but its result is not known: check before you try again"),
+                Unavailable(
+                    "the change was committed, but its result is unknown: check the current state before retrying"
+                ),
             )
         except ShoalError as error:
             _fail(batch, error)
@@ -168,9 +170,11 @@ def _next_epoch(epoch: int, pointer: KeyValue, fence: int) -> int:
         assert fence  # no other compare can have failed
         raise not_leader_error()
     if not pointer.mod_revision:
-        raise Unavailable("the log in etcd is gone, so the change was not committed: was etcd recreated or restored?")
+        raise Unavailable(
+            "the change was not committed because the log no longer exists in etcd: check whether etcd was recreated or restored"
+        )
     if decode_pointer(pointer.value).previous != epoch:  # it may have committed and then been compacted
-        raise Unavailable("this manager is behind: it does not know whether the change was committed")
+        raise Unavailable("cannot determine whether the change was committed: this manager has fallen behind etcd")
     return pointer.mod_revision
 
 

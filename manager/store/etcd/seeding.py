@@ -23,7 +23,7 @@ async def reserve_prefix(client: EtcdClient, prefix: str, token: str) -> None:
     existing = await client.range(keys.all, prefix_end(keys.all), limit=1)
     response = await client.txn([compare_created(keys.pointer, 0)], [pointer]) if not existing.kvs else None
     if response is None or not (response.succeeded or await _read_origin_token(client, keys) == token):
-        raise Conflict(f"the prefix {prefix} is used in etcd already: choose another one, or delete its keys")
+        raise Conflict(f"etcd prefix {prefix} is already in use: choose another prefix, or delete its keys")
 
 
 async def release_prefix(client: EtcdClient, prefix: str, token: str) -> None:
@@ -43,7 +43,7 @@ async def seed_etcd_log(client: EtcdClient, prefix: str, token: str, index: int,
     response = await client.range(keys.pointer)
     pointer = decode_pointer(response.first.value) if response.kvs else SnapshotPointer()
     if pointer.origin != token:
-        raise Conflict(f"the prefix {prefix} in etcd is not the one that the cluster moved to: were its keys deleted?")
+        raise Conflict(f"etcd prefix {prefix} is not reserved for this migration: check whether its keys were deleted")
     if not pointer.arriving:
         return
     written = await write_snapshot(client, keys, state)

@@ -21,10 +21,7 @@ UNREACHABLE_TIMEOUT = 1.0  # seconds
 
 
 class Incumbent(msgspec.Struct, frozen=True):
-    """Describes the leader that the standby monitors.
-
-    `since` is its fencing token, and `others` are the remaining candidates' addresses.
-    """
+    """Describes the leader that the standby monitors. `others` are the remaining candidates' addresses."""
 
     address: str
     key: bytes
@@ -61,7 +58,7 @@ class Standby:
         if reachable:
             self._reached_token, self._last_contact = leader.since, self._clock()
         elif self._reached_token == leader.since and (reachable is False or await self._is_down(leader)):
-            log.warning("the leading manager is gone, this one takes over", address=leader.address)
+            log.warning("leader is unreachable, taking over", address=leader.address)
             await self._election.depose(leader)
 
     async def _is_down(self, leader: Incumbent) -> bool:

@@ -90,10 +90,7 @@ class Keyring:
         return AesFileCipher(self._keys[self.current_key_id], os.urandom(16)) if self.current_key_id else NullCipher()
 
     def cipher_from_header(self, start: bytes | memoryview, path: Path) -> FileCipher | None:
-        """Return the cipher of the file that starts with `start`, or None if its header is torn.
-
-        Raises ShoalError if the key is missing.
-        """
+        """Return the cipher of the file that begins with `start`, or None for a torn header. Raises ShoalError without its key."""
         if not _MAGIC.startswith(start[: len(_MAGIC)]):
             return NullCipher()
         if (
@@ -105,8 +102,7 @@ class Keyring:
         _, file_key_id, salt, _ = _HEADER.unpack_from(start)
         if file_key_id not in self._keys:
             raise ShoalError(
-                f"{path} is sealed with a key that this manager does not have: restore the key, or remove this "
-                "manager and join it again"
+                f"{path} is encrypted with a key that this manager does not have: restore the key, or remove this manager and rejoin it"
             )
         return AesFileCipher(self._keys[file_key_id], salt)
 

@@ -45,12 +45,14 @@ def join_route(raft: RaftLog, identify: Callable[[web.Request], str | None]) -> 
     async def join(request: web.Request) -> web.Response:
         id, body = identify(request), await http.read_json(request, RaftJoinRequest)
         if id is None:
-            raise Forbidden("a manager's certificate is needed to join the managers")
+            raise Forbidden("joining the Raft group requires a manager certificate")
         if raft.is_leader():
             await raft.add(id, body.address, body.incarnation)
             return http.json_response(RaftJoinResponse())
         leader = next((member.address for member in raft.members() if member.leader), "")
-        return http.json_response(RaftJoinResponse(leader, "this manager does not lead: ask the leader"), MISDIRECTED)
+        return http.json_response(
+            RaftJoinResponse(leader, "this manager is not the leader: send the request to the leader"), MISDIRECTED
+        )
 
     return web.post(RAFT_JOIN_PATH, join)
 
@@ -97,8 +99,8 @@ async def _request_join(client: ManagerClient, body: RaftJoinRequest, manager: s
         async with client.request("POST", manager, RAFT_JOIN_PATH, JOIN_TIMEOUTS, **body_arguments(body)) as response:
             result = msgspec.json.decode(await response.read(), type=RaftJoinResponse)
     except (aiohttp.ClientError, OSError, msgspec.MsgspecError) as error:
-        log.info("a manager cannot be asked to join", manager=manager, reason=describe_request_error(error))
+        log.info("failed to send raft join request", manager=manager, reason=describe_request_error(error))
         return ""
     if response.status not in (200, MISDIRECTED):
-        log.warning("not a member of the managers yet", manager=manager, reason=result.message)
+        log.warning("raft join request was rejected", manager=manager, reason=result.message)
     return result.leader

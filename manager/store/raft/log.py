@@ -173,7 +173,7 @@ class RaftLog:
 
     def _require_node(self) -> RaftNode:
         if self._node is None:
-            raise Unavailable("the log is closed: no change can be committed")
+            raise Unavailable("cannot commit changes: the log is closed")
         return self._node
 
 

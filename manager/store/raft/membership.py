@@ -107,7 +107,9 @@ class RaftMembership:
             return _next_promotion_step(config, id, address, incarnation, catch_up)
 
         await self._converge(
-            step, id, f"the manager {id} at {address} does not receive the log: check the connection between both"
+            step,
+            id,
+            f"manager {id} at {address} is not receiving the Raft log: check its network connection to the leader",
         )
 
     async def remove(self, id: str) -> None:
@@ -117,12 +119,12 @@ class RaftMembership:
             while not self._can_remove(self._core.state.config, id):
                 await self._iteration_done.wait()
             await self.transfer_leadership()
-            raise Unavailable("this manager led, and has handed over: the new leader can remove it", ("node", id))
+            raise Unavailable("this manager has transferred leadership: the new leader can now remove it", ("node", id))
 
         def step(config: Config) -> Config | None:
             return self._remove_if_safe(config, id) if id in config.members else None
 
-        await self._converge(step, id, f"no quorum of managers agrees to the removal of {id}", term)
+        await self._converge(step, id, f"cannot remove manager {id}: timed out waiting for a quorum", term)
 
     async def transfer_leadership(self) -> None:
         """Transfer leadership to the most up-to-date reachable voter. Raises Unavailable if none takes over."""
@@ -131,13 +133,13 @@ class RaftMembership:
         others = [peer for peer in state.progress if peer in state.config.voters and self._contacts.is_reachable(peer)]
         best = max(others, key=lambda peer: state.progress[peer].match, default="")
         if not self._core.transfer_leadership(best):
-            raise Unavailable("there is no other manager that could lead")
+            raise Unavailable("no other manager is available to take over leadership")
         self._wake()
         # Wait until this term ends or the transfer is abandoned.
         while state.role is Role.LEADER and state.term == term and state.transferee:
             await self._iteration_done.wait()
         if state.role is Role.LEADER and state.term == term:
-            raise Unavailable(f"the manager {best} did not take over in time")
+            raise Unavailable(f"timed out transferring leadership to manager {best}")
 
     def register_self(self, address: str, incarnation: str) -> None:
         """Record the leader's own address and incarnation in the configuration, if they are missing or outdated."""
@@ -168,7 +170,7 @@ class RaftMembership:
         """Return the current term. Raises Unavailable unless this member is the leader in `term` (0 for any term)."""
         state = self._core.state
         if state.role is not Role.LEADER or term not in (0, state.term):
-            raise Unavailable("this manager does not lead: only the leader can add and remove managers")
+            raise Unavailable("this manager is not the leader: only the leader can add or remove managers")
         return state.term
 
     def _progress(self, id: str) -> tuple[Config, int]:
@@ -184,12 +186,14 @@ class RaftMembership:
         if id not in config.voters:
             return True
         if not remaining:
-            raise Conflict(f"{id} is the last manager: remove the cluster by `swarm leave --force`", ("node", id))
+            raise Conflict(
+                f"cannot remove {id}, the last manager: run `swarm leave --force` to delete the cluster", ("node", id)
+            )
         alive = [voter for voter in remaining if self._contacts.is_reachable(voter)]
         if len(alive) <= len(remaining) // 2 and self._contacts.is_warmed_up():
             raise Conflict(
-                f"removing the manager {id} would lose the quorum: of the {len(remaining)} managers left only {len(alive)} "
-                "answer, bring others back or add new ones first",
+                f"removing manager {id} would cause a loss of quorum (only {len(alive)} of the {len(remaining)} "
+                "remaining managers are reachable): recover or add managers first",
                 ("node", id),
             )
         return len(alive) > len(remaining) // 2

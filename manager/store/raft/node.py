@@ -31,10 +31,8 @@ NO_LEADER_MESSAGE = (
 
 class RaftOptions(msgspec.Struct, frozen=True):
     """Configures the driver.
-
-    `tick` is in seconds, and `patience` is the number of ticks that a proposal waits for a quorum. A snapshot is taken every
-    `snapshot_every` entries, and `keep` entries stay in memory for slow followers. `observe` receives each commit's duration in
-    seconds.
+    `tick` is in seconds, and a proposal waits `timeout_ticks` for a quorum. A snapshot is taken every `snapshot_every` entries, and
+    `keep` entries stay in memory for slow followers. `observe` receives each commit's duration in seconds.
     """
 
     tick: float = 0.1
@@ -121,7 +119,6 @@ class RaftNode:
         self._wake.set()
 
     def deliver(self, message: Message) -> None:
-        """Process a message from a peer."""
         if message.to == self._core.state.id:
             self._contacts.record_contact(message.sender)
             try:
@@ -178,9 +175,9 @@ class RaftNode:
                 self._snapshot_sender.stop()
         finally:
             self._disk.shutdown()
-            self._proposals.fail(Unavailable("the log is closed: no change can be committed"))
-            self._barriers.fail(Unavailable("the log is closed: it cannot tell what is committed"))
-            self._iteration_done.close(Unavailable("the log is closed: its members cannot be changed"))
+            self._proposals.fail(Unavailable("cannot commit changes: the log is closed"))
+            self._barriers.fail(Unavailable("cannot read the committed state: the log is closed"))
+            self._iteration_done.close(Unavailable("cannot change Raft membership: the log is closed"))
 
     async def _run_iteration(self, group: asyncio.TaskGroup) -> None:
         self._wake.clear()
@@ -209,7 +206,6 @@ class RaftNode:
             self._wake.set()
 
     def _submit_pending(self) -> None:
-        """Pass queued proposals and read requests to the core."""
         state = self._core.state
         self._proposals.fence(state.term if state.role is Role.LEADER else 0)
         if (queued := self._proposals.queued()) and all(
@@ -265,7 +261,7 @@ class RaftNode:
         state = self._core.state
         if state.leader != self._leader:
             if self._leader:
-                error = Unavailable("the leading manager changed; the change may still commit")
+                error = Unavailable("the leader changed; the change may still commit later")
                 self._proposals.fail(error, offered=True)
                 self._barriers.retry()
             self._leader = state.leader

@@ -25,7 +25,6 @@ class Pulse:
                 future.set_result(None)
 
     def close(self, error: Exception) -> None:
-        """Fail all current and future waiters with `error`."""
         self._close_error = error
         waiters, self._waiters = self._waiters, []
         for future in waiters:

@@ -27,10 +27,7 @@ def seed_raft_log(
     state: bytes,
     keys: Sequence[bytes] = (),
 ) -> None:
-    """Create the log of `member` in `directory`, replacing any older log. Idempotent.
-
-    `members` maps the initial voters to their addresses.
-    """
+    """Create the log of `member`, replacing any older one. `members` maps the initial voters to their addresses. Idempotent."""
     incarnations = {id: _derive_incarnation(token, id) for id in members}
     if _read_incarnation(directory) == incarnations[member]:
         return
@@ -60,7 +57,6 @@ def activate_staged_log(directory: Path, keys: Sequence[bytes]) -> None:
 
 
 def remove_staged_logs(directory: Path) -> None:
-    """Delete staged logs that were never activated."""
     for path in directory.parent.glob(f"{directory.name}.*"):
         shutil.rmtree(path, ignore_errors=True)
 

@@ -104,7 +104,6 @@ class SnapshotFiles:
 
     @property
     def needs_rekey(self) -> bool:
-        """Return whether the newest snapshot was written with a key other than the current one."""
         return self._key_id != self._keyring.current_key_id
 
     def prune(self, index: int) -> None:
@@ -138,7 +137,6 @@ def _write_frame(file: BinaryIO, payload: bytes) -> None:
 
 
 def _read_frames(file: BinaryIO, cipher: FileCipher, path: Path) -> Iterator[bytes]:
-    """Yield the payloads up to the terminating empty frame."""
     position = 0
     while payload := _read_frame(file, cipher, position, path):
         yield payload
@@ -171,4 +169,4 @@ def _read_legacy_format(body: bytes, crc: int, path: Path) -> Iterator[bytes]:
 
 
 def _corruption_error(path: Path) -> ShoalError:
-    return ShoalError(f"the snapshot {path} is damaged: restore it, or remove this manager and join it again")
+    return ShoalError(f"snapshot {path} is corrupt: restore it, or remove this manager and rejoin it")

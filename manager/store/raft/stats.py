@@ -6,10 +6,7 @@ import msgspec
 
 
 class RaftStats(msgspec.Struct, frozen=True):
-    """Reports a member's status. `commit`, `applied`, `last` and `snapshot` are log indices, and sizes are bytes on disk.
-
-    `leads` is true if this member is the leader in `term`, and `waiting` counts pending proposals.
-    """
+    """Reports a member's status. `commit`, `applied`, `last` and `snapshot` are log indices, and sizes are bytes on disk."""
 
     leader: str
     leads: bool

@@ -114,7 +114,6 @@ class Storage:
             self._lock_fd = -1
 
     def open_snapshot(self) -> tuple[Snapshot, Iterator[bytes]]:
-        """Return the newest snapshot's metadata and an iterator over its data, for sending to a follower."""
         return self._snapshots.open()
 
     @property
@@ -142,7 +141,7 @@ class Storage:
             fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(
-                f"another manager uses {self._folder}: stop it first, or choose another root folder"
+                f"{self._folder} is in use by another manager: stop it, or choose another root directory"
             ) from None
 
     def _prune(self, index: int) -> None:
@@ -160,7 +159,7 @@ def _replay(entries: list[Entry], record: Record, directory: Path) -> None:
     first = record.entries[0].index
     keep = first - entries[0].index if entries else 0
     if keep > len(entries):
-        raise ShoalError(f"entries before {first} are missing in {directory}: remove this manager and join it again")
+        raise ShoalError(f"Raft entries before {first} are missing from {directory}: remove this manager and rejoin it")
     del entries[max(keep, 0) :]
     entries.extend(record.entries)
 
@@ -172,6 +171,6 @@ def _is_log_superseded(snapshot: Snapshot, entries: list[Entry], directory: Path
     offset = snapshot.index - entries[0].index
     if offset < -1:
         raise ShoalError(
-            f"entries after {snapshot.index} are missing in {directory}: remove this manager and join it again"
+            f"Raft entries after {snapshot.index} are missing from {directory}: remove this manager and rejoin it"
         )
     return offset >= len(entries) or (offset >= 0 and entries[offset].term != snapshot.term)

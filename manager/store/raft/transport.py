@@ -45,4 +45,4 @@ class NullTransport:
         pass
 
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
-        raise Unavailable(f"{message.to} cannot be reached: this manager does not listen on the network")
+        raise Unavailable(f"manager {message.to} is unreachable: this manager is not listening on the network")

@@ -33,18 +33,15 @@ class PendingProposals:
         self._fenced: dict[int, int] = {}  # queued leader-only proposals → required term
 
     def add(self, data: bytes, deadline: int, term: int = 0) -> asyncio.Future[int]:
-        """Queue `data` and return a future that fails at tick `deadline`.
-
-        A nonzero `term` restricts it to that term (see `fence`).
-
+        """Queue `data` and return a future that fails at tick `deadline`. A nonzero `term` restricts it to that term.
         Raises TooLarge, or Unavailable if too many proposals are pending.
         """
         if len(data) > MAX_PROPOSAL_BYTES:
             raise TooLarge(
-                f"a change of {len(data) >> 20} MiB is too large: the managers agree on {MAX_PROPOSAL_BYTES >> 20} at once"
+                f"change is too large: {len(data) >> 20} MiB exceeds the limit of {MAX_PROPOSAL_BYTES >> 20} MiB"
             )
         if len(self._pending) >= MAX_PENDING_PROPOSALS:
-            raise Unavailable(f"{MAX_PENDING_PROPOSALS} changes wait to be committed already: try again in a moment")
+            raise Unavailable(f"too many pending changes (limit {MAX_PENDING_PROPOSALS}): try again later")
         self._sequence += 1
         loop = asyncio.get_running_loop()
         future: asyncio.Future[int] = loop.create_future()
@@ -67,11 +64,9 @@ class PendingProposals:
         return len(self._pending)
 
     def queued(self) -> list[bytes]:
-        """Return the entries that have not been submitted to a leader."""
         return list(self._queue.values())
 
     def mark_submitted(self) -> None:
-        """Record that all queued entries were submitted to a leader."""
         self._queue.clear()
         self._fenced.clear()
 
@@ -97,10 +92,9 @@ class PendingProposals:
             del self._pending[seq]
             self._queue.pop(seq, None)
             self._fenced.pop(seq, None)
-            _fail(future, Unavailable("no quorum of managers took the change in time; it may still commit later"))
+            _fail(future, Unavailable("timed out waiting for a quorum of managers; the change may still commit later"))
 
     def fail(self, error: ShoalError, *, offered: bool = False) -> None:
-        """Fail all pending proposals or, with `offered`, only those already submitted to a leader."""
         for seq in [seq for seq in self._pending if not (offered and seq in self._queue)]:
             self._queue.pop(seq, None)
             self._fenced.pop(seq, None)
@@ -108,7 +102,6 @@ class PendingProposals:
 
 
 def split_into_batches(entries: Iterable[bytes]) -> Iterator[list[bytes]]:
-    """Split entries into batches that each fit in one message to the leader."""
     batch: list[bytes] = []
     size = 0
     for entry in entries:

@@ -79,7 +79,6 @@ class Wal:
 
     @property
     def needs_rekey(self) -> bool:
-        """Return whether any segment uses a key other than the current one."""
         return any(
             id != self._keyring.current_key_id
             for id in (self._cipher.key_id, *(old.key_id for old in self._closed_segments))
@@ -87,7 +86,6 @@ class Wal:
 
     @property
     def should_roll(self) -> bool:
-        """Return whether the open segment is full or uses an old key."""
         return self._size > SEGMENT_SIZE or self._cipher.key_id != self._keyring.current_key_id
 
     def read_all(self) -> Iterator[Record]:
@@ -160,7 +158,7 @@ class Wal:
         numbers = [int(path.stem, 16) for path in segments]
         if numbers and numbers != list(range(numbers[0], numbers[0] + len(numbers))):
             raise ShoalError(
-                f"a segment is missing in {self._folder}: put it back, or remove this manager and join it again"
+                f"a write-ahead log segment is missing from {self._folder}: restore it, or remove this manager and rejoin it"
             )
 
     def _track_last_index(self, record: Record) -> None:
@@ -199,7 +197,7 @@ def _crc(length: int, payload: bytes | memoryview) -> int:
 
 def _corruption_error(path: Path, offset: int) -> ShoalError:
     return ShoalError(
-        f"the write-ahead log {path} is damaged at byte {offset}: restore it, or remove this manager and join it again"
+        f"write-ahead log {path} is corrupt at byte {offset}: restore it, or remove this manager and rejoin it"
     )
 
 

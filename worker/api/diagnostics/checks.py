@@ -33,10 +33,7 @@ _PROC = Path("/proc")
 
 
 class CheckContext(NamedTuple):
-    """Describes the node being checked.
-
-    `trouble` is its membership error, and `served` holds its server certificates by flag name. `repair` allows safe fixes.
-    """
+    """Describes the node being checked. `server_certificates` is keyed by flag name. `repair` allows safe fixes."""
 
     settings: Settings
     identity: Identity
@@ -60,12 +57,15 @@ def disk(context: CheckContext) -> Iterator[Finding]:
 
 
 def check_free_space(directory: Path, stats: os.statvfs_result) -> Iterator[Finding]:
-    step = "`shoal system df` shows what takes the space, `shoal system prune` removes what nothing uses"
+    step = "check usage with `shoal system df`, and remove unused data with `shoal system prune`"
     kinds = (("space", stats.f_bavail, stats.f_blocks), ("inodes", stats.f_favail, stats.f_files))
     for resource, free, total in kinds:  # some file systems report no inodes
         if free < total * _MIN_FREE_DISK_RATIO:
             level = ERROR if free < total * _MIN_FREE_DISK_RATIO / 10 else WARNING
-            text = f"only {free / total:.1%} of the {resource} on the disk of {directory} is free: pulls and containers' writes will fail"
+            text = (
+                f"the file system of {directory} has only {free / total:.1%} free {resource}: image pulls and "
+                "container writes fail when it is full"
+            )
             yield Finding(level=level, topic="disk", text=text, next=step)
 
 
@@ -79,24 +79,24 @@ def clock(_: CheckContext) -> Iterator[Finding]:
 
 def check_clock_state(state: int) -> Iterator[Finding]:
     if state == _TIME_ERROR:
-        text = "no time server sets the clock of this machine: certificates and logs need the right time"
-        yield Finding(level=WARNING, topic="clock", text=text, next="`timedatectl set-ntp true`, or install chrony")
+        text = "the system clock is not synchronized: certificates and logs depend on accurate time"
+        yield Finding(level=WARNING, topic="clock", text=text, next="run `timedatectl set-ntp true`, or install chrony")
 
 
 def certificates(context: CheckContext) -> Iterator[Finding]:
     now = time.time()
     if node_cert := collect_node_certificates(context.identity, None).get("node"):
-        step = "it should have been renewed by itself: `journalctl -u shoald` on this node says why it was not"
+        step = "automatic renewal failed: check `journalctl -u shoald` on this node"
         yield from expiry_findings("this node", node_cert, now, step)
     for flag, certificate in context.served.items():
-        yield from expiry_findings(f"--{flag}", certificate, now, "replace that file and restart shoald")
+        yield from expiry_findings(f"--{flag}", certificate, now, "replace the certificate file and restart shoald")
 
 
 def programs(context: CheckContext) -> Iterator[Finding]:
     for requirement in requirements.missing_requirements(context.settings):
-        text = f"this machine lacks {requirement.name}: {requirement.purpose}"
+        text = f"{requirement.name} is not installed ({requirement.purpose})"
         level = ERROR if requirement.vital else WARNING
-        yield Finding(level=level, topic="programs", text=text, next="`shoald setup --yes` installs it")
+        yield Finding(level=level, topic="programs", text=text, next="install it with `shoald setup --yes`")
 
 
 def cgroups(_: CheckContext) -> Iterator[Finding]:
@@ -105,8 +105,8 @@ def cgroups(_: CheckContext) -> Iterator[Finding]:
 
 def check_cgroup_limits(supported: Mapping[str, bool]) -> Iterator[Finding]:
     if missing := [description for name, description in host.LIMIT_DESCRIPTIONS.items() if not supported[name]]:
-        text = f"the kernel's control groups lack {', '.join(missing)}: containers may take more than they are allowed"
-        step = "start the kernel with `cgroup_enable=memory swapaccount=1`"
+        text = f"the kernel's cgroups do not support {', '.join(missing)}: containers can exceed their resource limits"
+        step = "add `cgroup_enable=memory swapaccount=1` to the kernel command line"
         yield Finding(level=WARNING, topic="cgroups", text=text, next=step)
 
 
@@ -120,10 +120,8 @@ def kernel(_: CheckContext) -> Iterator[Finding]:
 def check_kernel_modules(release: str, installed: Iterable[str]) -> Iterator[Finding]:
     """Warn if an upgrade has removed the running kernel's modules."""
     if (others := [*installed]) and release not in others:
-        text = (
-            f"the modules of the running kernel {release} are gone, so new kinds of networks and file systems may fail"
-        )
-        yield Finding(level=WARNING, topic="kernel", text=text, next="restart the machine: it has another kernel")
+        text = f"the modules of the running kernel {release} are missing: network and file system types that are not yet loaded may fail"
+        yield Finding(level=WARNING, topic="kernel", text=text, next="reboot into the installed kernel")
 
 
 def processes(_: CheckContext) -> Iterator[Finding]:
@@ -134,8 +132,8 @@ def processes(_: CheckContext) -> Iterator[Finding]:
 
 def check_thread_count(running: int, allowed: int) -> Iterator[Finding]:
     if running > 0.9 * allowed:
-        text = f"{running} of at most {allowed} threads run on this machine: new processes will fail"
-        step = "`shoal stats` shows the containers' processes (PIDS); `--pids-limit` bounds them"
+        text = f"{running} of {allowed} allowed threads are in use: new processes fail at the limit"
+        step = "check the PIDS column of `shoal stats`, and limit containers with `--pids-limit`"
         yield Finding(level=ERROR, topic="processes", text=text, next=step)
 
 
@@ -156,9 +154,11 @@ def _sysctl_differs(path: Path, expected: str) -> bool:
 def changed_sysctl_findings(names: Iterable[str], *, repaired: bool) -> Iterator[Finding]:
     for name in names:
         setting, expected = name.replace("/", "."), links.FORWARDING_SYSCTLS[name]
-        text = f"the kernel's setting {setting} is not {expected} any more, as containers' networks need it"
+        text = f"sysctl {setting} was changed: container networking requires the value {expected}"
         step = (
-            "" if repaired else f"`shoal doctor --repair`; to keep it, {setting}={expected} in a file in /etc/sysctl.d"
+            ""
+            if repaired
+            else f"run `shoal doctor --repair`; to make it permanent, add {setting}={expected} to a file in /etc/sysctl.d"
         )
         yield Finding(level=REPAIRED if repaired else ERROR, topic="forwarding", text=text, next=step)
 
@@ -181,8 +181,8 @@ def connections(_: CheckContext) -> Iterator[Finding]:
 
 def check_conntrack_usage(count: int, limit: int) -> Iterator[Finding]:
     if limit and count > 0.9 * limit:
-        text = f"the kernel follows {count} connections, and {limit} is its limit: new ones will fail"
-        step = f"`sysctl net.netfilter.nf_conntrack_max={2 * limit}`"
+        text = f"the conntrack table is almost full ({count} of {limit} entries): new connections fail at the limit"
+        step = f"run `sysctl net.netfilter.nf_conntrack_max={2 * limit}`"
         yield Finding(level=ERROR, topic="connections", text=text, next=step)
 
 
@@ -194,9 +194,9 @@ def watchers(_: CheckContext) -> Iterator[Finding]:
                 stack.callback(os.close, inotify.open_instance())
         except OSError:
             text = (
-                "root's programs, those in containers included, "
-                f"watch files by nearly all of the {kernel_limits.INOTIFY_INSTANCES.current_value} "
-                "inotify instances that the kernel gives them: the next ones will fail, and so will shoald when it starts again"
+                "root processes, including those in containers, use almost all "
+                f"{kernel_limits.INOTIFY_INSTANCES.current_value} inotify instances: new file watchers will fail, and so "
+                "will a restart of shoald"
             )
             yield Finding(level=ERROR, topic="watchers", text=text, next=kernel_limits.INOTIFY_INSTANCES.remedy())
 
@@ -217,8 +217,8 @@ def check_neighbor_overflow(version: str, limit: kernel_limits.KernelLimit, stat
     entries, overflows = ([int(line[names.index(name)], 16) for line in lines] for name in ("entries", "table_fulls"))
     if sum(overflows) and entries[0] > 0.9 * limit.current_value:
         text = (
-            f"the kernel's table of {version} neighbours, one for all containers, is full with {entries[0]} entries: "
-            "containers do not always reach one another"
+            f"the {version} neighbor table, which all containers share, is full ({entries[0]} entries): connections "
+            "between containers fail intermittently"
         )
         yield Finding(level=ERROR, topic="neighbours", text=text, next=limit.remedy())
 
@@ -231,8 +231,8 @@ def memory(_: CheckContext) -> Iterator[Finding]:
 
 def check_available_memory(free: int, total: int) -> Iterator[Finding]:
     if free < total * 0.05:
-        text = f"only {free / total:.1%} of this machine's memory is available: the kernel may soon kill processes"
-        step = "`shoal stats` shows what containers take; `--memory` bounds them"
+        text = f"only {free / total:.1%} of memory is available: the kernel may soon kill processes"
+        step = "check usage with `shoal stats`, and limit containers with `--memory`"
         yield Finding(level=WARNING, topic="memory", text=text, next=step)
 
 

@@ -37,8 +37,8 @@ def _connect_error(address: Address) -> str:
 
 def check_managers(addresses: Iterable[str]) -> Iterator[Finding]:
     for (host, port), reason in find_unreachable(map(split_host_port, addresses)).items():
-        text = f"no connection to the manager at {host}, port {port}: {reason}"
-        step = f"if that manager runs, a firewall is in between: open port {port}/TCP of managers for all nodes"
+        text = f"cannot connect to manager {host} on port {port}: {reason}"
+        step = f"if that manager is running, check the firewall: all nodes must be able to reach the managers on port {port}/TCP"
         yield Finding(level=WARNING, topic="ports", text=text, next=step)
 
 
@@ -46,8 +46,8 @@ def check_registries(settings: Settings) -> Iterator[Finding]:
     """Check the registry mirrors and caches, except those reached through a proxy."""
     urls = [url for url in _registry_urls(settings) if url.host and proxy_for_url(url) is None]
     for (host, port), reason in find_unreachable((url.host or "", url.port or 443) for url in urls).items():
-        text = f"no connection to the registry {host}, port {port}, which the settings name: {reason}"
-        step = "`--registry-mirrors` and `--registry-caches` name them; a proxy is set by HTTPS_PROXY"
+        text = f"cannot connect to configured registry {host} on port {port}: {reason}"
+        step = "check `--registry-mirrors` and `--registry-caches`, or set HTTPS_PROXY if a proxy is required"
         yield Finding(level=WARNING, topic="registry", text=text, next=step)
 
 

@@ -28,7 +28,6 @@ class NodeChecker:
         checks: Sequence[Check] = CHECKS,
         more: Callable[[], Iterable[Finding]] = tuple,
     ) -> None:
-        """Set up the checks. `more` returns additional findings from other components of the daemon."""
         self._settings = settings
         self._membership = membership
         self._checks = checks
@@ -67,5 +66,5 @@ class NodeChecker:
         return (
             done.pop().result()
             if done
-            else [check_failed_finding(check.__name__, f"it took longer than {CHECK_TIMEOUT:.0f} seconds")]
+            else [check_failed_finding(check.__name__, f"timed out after {CHECK_TIMEOUT:.0f} seconds")]
         )

@@ -55,15 +55,15 @@ async def _load_in_child(directory: Path, path: str, stack: str) -> Deployment:
         async with asyncio.timeout(_LOAD_TIMEOUT):
             output, _ = await process.communicate()
     except TimeoutError:
-        raise InvalidArgument(f"reading {path} takes longer than {_LOAD_TIMEOUT} seconds") from None
+        raise InvalidArgument(f"timed out reading {path} after {_LOAD_TIMEOUT} seconds") from None
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
     if (process.returncode or 0) < 0:  # msgspec crashes when it runs out of memory
         raise InvalidArgument(
-            f"reading {path} failed, probably because it takes more than {MAX_COMPOSE_READER_MEMORY >> 20} MiB of memory"
+            f"failed to read {path}, probably because it needs more than {MAX_COMPOSE_READER_MEMORY >> 20} MiB of memory"
         )
     if process.returncode:
-        raise ShoalError(f"the process that reads {path} has failed: see the daemon's log")
+        raise ShoalError(f"failed to read {path}: the parser process exited with an error; see the daemon log")
     return parse_object(parse_job_result(output), Deployment)

@@ -56,7 +56,8 @@ def read_project(path: str, stack: str) -> Deployment:
         compose, inactive = apply_profiles(compose, env.get("COMPOSE_PROFILES", ""))
         if not compose["services"]:
             raise ComposeError(
-                "services", "each has a profile, and COMPOSE_PROFILES in the .env beside the file names none of them"
+                "services",
+                "no service is enabled: all services have profiles, and COMPOSE_PROFILES in the project's .env file selects none of them",
             )
         _raise_errors([error for name in compose["services"] for error in _local_only_errors(name, compose)], compose)
         sections, files = normalize_project(compose), read_contents(compose)
@@ -74,7 +75,6 @@ def read_project(path: str, stack: str) -> Deployment:
 
 
 def _raise_errors(errors: Sequence[ComposeError], compose: Compose) -> None:
-    """Raise InvalidArgument if there are any errors."""
     if errors:
         raise InvalidArgument("\n".join(map(compose.format_error, errors)))
 
@@ -84,12 +84,12 @@ def _local_only_errors(name: str, compose: Compose) -> Iterator[ComposeError]:
     if compose["services"][name].get("build"):
         yield ComposeError(
             f"services.{name}.build",
-            "the cluster builds no images itself: `shoal up` does, or build and push the image elsewhere, and name it by image",
+            "the cluster cannot build images: deploy with `shoal up`, or build and push the image and reference it with `image`",
         )
     if source := first_relative_source(name, compose):
         yield ComposeError(
             f"services.{name}.volumes",
-            f"{source} is a folder beside the file, which no node has: use configs, or a volume",
+            f"{source} is relative to the compose file and does not exist on the nodes: use a config or a volume",
         )
 
 
@@ -104,7 +104,7 @@ def _confine(directory: str) -> None:
     """
     for name in _PRELOADED_ENCODINGS:
         codecs.lookup(name)
-    sys.modules["pwd"] = None  # type: ignore[assignment]  # by which "~name" is looked up
+    sys.modules["pwd"] = None  # type: ignore[assignment]  # used to expand "~name"
     sys.meta_path.clear()
     os.chroot(directory)
     os.chdir("/")
@@ -131,7 +131,7 @@ def main() -> int:
         result = _encode_error(error.message)
     except MemoryError:
         result = _encode_error(
-            f"reading {job['path']} takes more than {job['memory'] >> 20} MiB of memory: make the file smaller"
+            f"reading {job['path']} exceeds the memory limit of {job['memory'] >> 20} MiB: reduce the size of the file"
         )
     sys.stdout.buffer.write(result)
     return 0

@@ -57,7 +57,9 @@ def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Map
         yield isolated_git_environment() | (auth_token_env(source, key) if key else {})
         return
     if not key:
-        raise InvalidArgument(f"{source.url} needs an SSH key: keep one in a secret of the cluster, and name that")
+        raise InvalidArgument(
+            f"{source.url} requires an SSH key: store one in a cluster secret and specify that secret"
+        )
     fd = os.memfd_create("key")
     try:
         os.fchmod(fd, 0o600)
@@ -72,7 +74,7 @@ def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Map
         if "Host key verification failed" not in error.message:
             raise
         raise InvalidArgument(
-            f"the host of {source.url} shows another SSH key than at first: if that is right, run `shoal stack follow` again"
+            f"the SSH host key of {source.url} has changed: if this is expected, run `shoal stack follow` again"
         ) from None
     finally:
         os.close(fd)

@@ -41,7 +41,7 @@ def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
                 if isinstance(result, InvalidArgument):
                     raise result
                 if isinstance(result, ShoalError):
-                    warnings.append(f"the containers of node {node.host} are missing: {result.message}")
+                    warnings.append(f"failed to list containers on node {node.host}: {result.message}")
                 else:
                     containers += [container | {"Node": node.host} for container in result]
         containers.sort(key=lambda container: container["Created"], reverse=True)
@@ -60,7 +60,7 @@ async def find_standalone_container(
     matches = [(node, result) for node, result in results if not isinstance(result, ShoalError)]
     if len(matches) > 1:
         hosts = ", ".join(sorted(node.host for node, _ in matches))
-        raise InvalidArgument(f"several nodes have a container {name} ({hosts}): use its id")
+        raise InvalidArgument(f"container {name} exists on multiple nodes ({hosts}): use its ID")
     return _container_location(*matches[0]) if matches else None
 
 

@@ -42,15 +42,15 @@ def add_container_findings(impact: StopImpact, result: object) -> StopImpact:
     """Add findings about standalone containers. `result` is the node's UsageSample, or the ShoalError from requesting it."""
     counts = None if isinstance(result, ShoalError) else msgspec.convert(result, UsageSample).others
     if counts is None:
-        reason = result.message if isinstance(result, ShoalError) else "it runs an older Shoal"
-        text = f"nobody knows which containers outside of services run there: {reason}"
-        finding = Finding(level=UNKNOWN, topic="containers", text=text, next="`docker ps` there")
+        reason = result.message if isinstance(result, ShoalError) else "the node runs an older version of Shoal"
+        text = f"cannot list the node's standalone containers: {reason}"
+        finding = Finding(level=UNKNOWN, topic="containers", text=text, next="run `docker ps` on that node")
         return replace(impact, findings=[*impact.findings, finding])
     impact = replace(impact, returning=counts.running - counts.ending)
     if not counts.ending:
         return impact
-    text = f"containers outside of services that would not start again with the machine: {counts.ending}"
-    step = "`docker ps` there shows them; `docker update --restart unless-stopped NAME` lets one start again"
+    text = f"standalone containers that would not restart after a reboot: {counts.ending}"
+    step = "list them with `docker ps` on that node, and run `docker update --restart unless-stopped NAME` for those that should restart"
     return replace(
         impact, findings=[*impact.findings, Finding(level=WARNING, topic="containers", text=text, next=step)]
     )

@@ -86,7 +86,7 @@ class TunnelPool:
         try:
             status, document = int(head.split()[1]), msgspec.json.decode(body)
         except (IndexError, ValueError):
-            raise Unavailable("its answer was cut short") from None
+            raise Unavailable("incomplete response") from None
         if status != 200:
             raise error_from_status(status, document["message"])
         return document
@@ -94,9 +94,7 @@ class TunnelPool:
     async def get_all(
         self, nodes: Sequence[NodeLocation], target: str, timeout: float
     ) -> list[tuple[NodeLocation, Any]]:
-        """GET `target` from all nodes concurrently. Return each node's JSON or ShoalError. `timeout` is the timeout per node, in
-        seconds.
-        """
+        """GET `target` from all nodes concurrently, with `timeout` seconds for each. Return each node's JSON or ShoalError."""
         semaphore = asyncio.Semaphore(MAX_CONCURRENT_NODES)
 
         async def query_node(node: NodeLocation) -> tuple[NodeLocation, Any]:
@@ -135,7 +133,9 @@ class TunnelPool:
     async def _open(self, node: NodeLocation) -> _Connection:
         tls = self._membership.tls
         if tls is None or not (node.address and node.grant):
-            raise TunnelNotServed(f"node {node.host} is down, or serves no other nodes", ("node", node.node_id))
+            raise TunnelNotServed(
+                f"node {node.host} is down or does not accept requests from other nodes", ("node", node.node_id)
+            )
         session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(socket_factory=keepalive_socket, ssl=tls.nodes),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT),
@@ -150,12 +150,12 @@ class TunnelPool:
             if isinstance(error, aiohttp.WSServerHandshakeError):
                 if error.status == 404:
                     raise TunnelNotServed(
-                        f"node {node.host} is of an earlier release", ("node", node.node_id)
+                        f"node {node.host} runs an older version of Shoal", ("node", node.node_id)
                     ) from None
-                raise Unavailable(f"node {node.host} refuses this one (status {error.status})") from None
+                raise Unavailable(f"node {node.host} rejected the connection (status {error.status})") from None
             if isinstance(error, aiohttp.ClientError | OSError):
                 raise Unavailable(
-                    f"node {node.host} cannot be reached at {node.address} ({describe_request_error(error)})"
+                    f"node {node.host} is unreachable at {node.address} ({describe_request_error(error)})"
                 ) from None
             raise
 

@@ -51,7 +51,7 @@ _UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # a node's response for an endpoin
 
 
 class _CachedLocation(NamedTuple):
-    """Caches a container's location for the caller `asker`, until the monotonic time `until`."""
+    """Caches a container's location for one user. `expires_at` is monotonic time."""
 
     place: ContainerLocation
     asker: caller.Caller
@@ -93,13 +93,15 @@ class TunnelProxy:
             endpoint = route_name(request)
             detail = f"this task's container is {location.task_name} on node {location.host}"
             if not location.task_id:
-                detail = f"it is on node {location.host}"
+                detail = f"the container is on node {location.host}"
             check_container_entry(endpoint, location)
             if endpoint == _INSPECT_ENDPOINT and location.task_id and location.task_id.startswith(name):
                 # `docker inspect` tries the task next and should show that instead.
                 raise NotFound(f"{error.message}: {detail}: use that name", *error.objects) from None
             if not has_route_flag(endpoint, TUNNEL):
-                hint = "use that name" if location.node_id == self._membership.node_id else "ask there"
+                hint = (
+                    "use that name" if location.node_id == self._membership.node_id else "run the command on that node"
+                )
                 raise NotFound(f"{error.message}: {detail}: {hint}", *error.objects) from None
             if endpoint == _INSPECT_ENDPOINT:
                 self._last_inspected = {name: _cache_entry(location, CONTAINER_CACHE_TTL)}
@@ -129,11 +131,7 @@ class TunnelProxy:
     async def _forward(
         self, request: web.Request, endpoint: str, location: ContainerLocation, prefix: str
     ) -> web.StreamResponse:
-        """Relay the request and its response.
-
-        Raises NotFound or Unavailable if the node cannot serve it. The error starts with `prefix`, which says where the
-        container is.
-        """
+        """Relay the request and its response. Raises NotFound or Unavailable, starting with `prefix`, if the node cannot serve it."""
         client: HijackedConnection | None = None
         try:
             async with self._pool.connect(location) as stream, abort_on_disconnect(request.get_extra_info("socket")):
@@ -148,17 +146,18 @@ class TunnelProxy:
                 if not is_complete:
                     await relay_streams(downstream, stream)
         except TunnelNotServed as error:
-            reason = f", because {error.message}" if location.address else ""
-            raise NotFound(f"{prefix}: ask there{reason}", ("container", location.container_id)) from None
+            reason = f" ({error.message})" if location.address else ""
+            raise NotFound(
+                f"{prefix}: run the command on that node{reason}", ("container", location.container_id)
+            ) from None
         except Unavailable as error:
-            raise Unavailable(f"{prefix}: ask there, because {error.message}") from None
+            raise Unavailable(f"{prefix}: run the command on that node ({error.message})") from None
         except ConnectionError as error:
             if client is None:
-                raise Unavailable(f"{prefix}, and the connection to it has ended ({error}): try again") from None
+                raise Unavailable(f"{prefix}: the connection to that node was lost ({error}): try again") from None
         return client
 
     def _cache_exec_location(self, response: bytes, location: ContainerLocation) -> None:
-        """Cache the location of the new exec named in an exec create response."""
         if match := _EXEC_ID_PATTERN.search(response):
             self._exec_locations[match[1].decode()] = _cache_entry(location, EXEC_CACHE_TTL)
             if len(self._exec_locations) > MAX_CACHED_EXECS:
@@ -176,7 +175,7 @@ async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -
     while chunk := await stream.read():
         response += chunk
     if is_missing and _UNKNOWN_ENDPOINT_BODY in response:
-        raise TunnelNotServed(f"node {host} is of an earlier release")
+        raise TunnelNotServed(f"node {host} runs an older version of Shoal")
     return response, True
 
 
@@ -191,7 +190,7 @@ class _HijackedClient:
     async def read(self) -> bytes:
         data = await self._client.read()
         if not (data or self._is_duplex):
-            raise ConnectionResetError("the client went away")
+            raise ConnectionResetError("client disconnected")
         return data
 
     async def send(self, data: bytes) -> None:

@@ -124,20 +124,20 @@ class BackupRouter:
                 raise
             return None, request
         if site.target is not None:
-            request = replace(request, target=site.target.name, account=site.target)
+            request = replace(request, target=site.target.name, full_target=site.target)
         if site.place is None or site.place.node_id == self._local_node_id():
             return None, request
-        return site.place, request if request.account else self._attach_credentials(request, site.place)
+        return site.place, request if request.full_target else self._attach_credentials(request, site.place)
 
     def _attach_credentials(self, request: R, node: NodeLocation) -> R:
         """Attach the credentials of a target that only this node knows."""
         target = self._targets.find(request.target)
         if not (request.key or target.key):
             raise InvalidArgument(
-                f"node {node.host} does the work, and does not know the key of {request.target}: give the place a name by "
-                f"`shoal volume target add NAME {request.target}`, and use that"
+                f"the operation runs on node {node.host}, which does not have the key of {request.target}: add a named "
+                f"target with `shoal volume target add NAME {request.target}`, and use that name"
             )
-        return replace(request, account=target)
+        return replace(request, full_target=target)
 
 
 class PeerBackupHandler(LocalBackupExecutor):
@@ -149,7 +149,9 @@ class PeerBackupHandler(LocalBackupExecutor):
 
     def back_up(self, request: BackupRequest) -> ProgressMessages:
         if not self._is_accessible(request.volume):
-            raise Forbidden(f"volume {request.volume} is of no service: it is saved on its own node only")
+            raise Forbidden(
+                f"volume {request.volume} does not belong to a service: run the backup on the node that has the volume"
+            )
         return super().back_up(_require_credentials(request))
 
     def restore(self, request: RestoreRequest) -> ProgressMessages:
@@ -172,6 +174,6 @@ class PeerBackupHandler(LocalBackupExecutor):
 
 def _require_credentials(request: R) -> R:
     """Reject a request without credentials, because this node's own targets are reserved for its own users."""
-    if request.account is None:
-        raise Forbidden("a target's account is missing: it comes from the node that was asked")
+    if request.full_target is None:
+        raise Forbidden("missing backup target credentials: the forwarding node must send them")
     return request

@@ -37,7 +37,7 @@ async def post_to_node(
                 async for line in response:
                     yield line
     except ConnectionError as error:
-        raise Unavailable(f"the connection to node {node.host} has ended ({error}): try again") from None
+        raise Unavailable(f"lost connection to node {node.host} ({error}): try again") from None
 
 
 async def _read_response_head(stream: TunnelStream) -> tuple[int, bytes]:
@@ -45,7 +45,7 @@ async def _read_response_head(stream: TunnelStream) -> tuple[int, bytes]:
     data = b""
     while b"\r\n\r\n" not in data:
         if not (chunk := await stream.read()):
-            raise ConnectionResetError("its answer was cut short")
+            raise ConnectionResetError("incomplete response")
         data += chunk
     head, _, rest = data.partition(b"\r\n\r\n")
     return int(head.split()[1]), rest
@@ -69,5 +69,7 @@ def _error_from_response(status: int, body: bytes, node: NodeLocation) -> Except
     except (ValueError, KeyError, TypeError):
         message = f"status {status}"
     if status == 404 and message == NOT_FOUND_MESSAGE:
-        return TunnelNotServed(f"node {node.host} is of an earlier release: upgrade it first", ("node", node.node_id))
+        return TunnelNotServed(
+            f"node {node.host} runs an older version of Shoal: upgrade it first", ("node", node.node_id)
+        )
     return error_from_status(status, f"node {node.host}: {message}")

@@ -112,4 +112,7 @@ def _check_task_container(engine: Engine, request: web.Request, name: str) -> No
     is_exec = resource is not None and "/exec/{id}" in resource.canonical
     container = engine.execs.get(name).container if is_exec else engine.containers.get(name)
     if TASK_LABEL not in container.labels:
-        raise Forbidden(f"container {name} is of no task: it is reached on its own node only", ("container", name))
+        raise Forbidden(
+            f"container {name} does not belong to a task: run the command on the node that has the container",
+            ("container", name),
+        )

@@ -61,7 +61,7 @@ class WebSocketStream:
     """Wraps either end of a WebSocket between two nodes."""
 
     def __init__(self, carrier: web.WebSocketResponse | ClientWebSocketResponse, first: bytes = b"") -> None:
-        """Start one relayed connection. `first` holds its bytes that have already been read."""
+        """Start one relayed connection. `buffered` holds its bytes that have already been read."""
         self._websocket = carrier
         self._buffered = first
         self._eof_received = self._eof_sent = False
@@ -72,7 +72,7 @@ class WebSocketStream:
             return first
         message = await self._websocket.receive()
         if message.type is not WSMsgType.BINARY:
-            raise ConnectionResetError("the other node has ended the connection")
+            raise ConnectionResetError("connection closed by the other node")
         self._eof_received = self._eof_received or not message.data
         return bytes(message.data)
 
@@ -124,7 +124,7 @@ async def _forward_input(client: ClientStream, server: TunnelStream) -> None:
 async def abort_on_disconnect(connection: socket.socket | None) -> AsyncIterator[None]:
     """Abort the block with ConnectionResetError if the peer closes the connection fully or its host becomes unreachable."""
     if connection is None or connection.fileno() < 0:
-        raise ConnectionResetError("the connection is closed")
+        raise ConnectionResetError("connection is closed")
     loop = asyncio.get_running_loop()
     scope = asyncio.timeout(None)
     timer: asyncio.TimerHandle
@@ -144,6 +144,6 @@ async def abort_on_disconnect(connection: socket.socket | None) -> AsyncIterator
     except TimeoutError:
         if not scope.expired():
             raise
-        raise ConnectionResetError("the other side went away") from None
+        raise ConnectionResetError("peer disconnected") from None
     finally:
         timer.cancel()

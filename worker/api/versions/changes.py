@@ -31,7 +31,6 @@ def _add_short_aliases(container: dict[str, Any]) -> None:
 
 
 def _use_security_option_names(info: dict[str, Any]) -> None:
-    """Reduce security options to their names."""
     options = (dict(part.partition("=")[::2] for part in text.split(",")) for text in info["SecurityOptions"])
     info["SecurityOptions"] = [option["name"] for option in options]
 

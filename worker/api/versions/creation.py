@@ -38,7 +38,7 @@ def check_version_support(request: web.Request, host: HostConfig, networking: Ne
     if len(networking.endpoints_config) > 1 and request_version(request) < (1, 44):
         names = ", ".join(networking.endpoints_config)
         raise InvalidArgument(
-            f"Container cannot be created with multiple network endpoints: {names}: that needs API v1.44 or newer"
+            f"Container cannot be created with multiple network endpoints: {names}: this requires API v1.44 or newer"
         )
     for minor, feature in (option for mount in host.mounts for option in _versioned_mount_options(mount)):
         if request_version(request) < (1, minor):
@@ -65,7 +65,7 @@ def apply_top_level_runtime(
     if not runtime or host.runtime:
         return host, []
     if runtime not in available:
-        return host, [f"runtime {runtime!r} is ignored: this node has {', '.join(available)}"]
+        return host, [f"ignoring unknown runtime {runtime!r}: available runtimes are {', '.join(available)}"]
     return replace(host, runtime=runtime), []
 
 

@@ -16,7 +16,7 @@ API_VERSION_KEY: web.RequestKey[ApiVersion] = web.RequestKey("api-version", tupl
 def parse_version(text: str) -> ApiVersion:
     major, _, minor = text.partition(".")
     if not (major.isascii() and major.isdecimal() and minor.isascii() and minor.isdecimal()):
-        raise InvalidArgument(f"invalid API version {text!r}: it looks like {MAX_API_VERSION}")
+        raise InvalidArgument(f"invalid API version {text!r}: expected MAJOR.MINOR, such as {MAX_API_VERSION}")
     return int(major), int(minor)
 
 

@@ -82,7 +82,6 @@ def _split_path(path: str) -> list[str]:
 
 
 def _objects_at(value: Any, parts: list[str]) -> Iterator[dict[str, Any]]:
-    """Yield the objects at a path, or nothing if it does not exist."""
     if not parts:
         if isinstance(value, dict):
             yield value

@@ -60,7 +60,6 @@ def _include_named_volumes(query: Query) -> None:
 
 
 def _convert_legacy_filter(query: Query) -> None:
-    """Convert the legacy `filter` parameter to a reference filter."""
     if pattern := query.get("filter"):
         _add_default_filter(query, "reference", pattern)
 

@@ -53,7 +53,7 @@ class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_frontend_attrs(attrs: Mapping[str, str], imports: Iterable[Typed] = ()) -> FrontendOptions:
-    """Parse the frontend attributes and cache imports. Raises InvalidArgument, Unsupported."""
+    """Raises InvalidArgument or Unsupported for an attribute that the builder cannot honor."""
     options = FrontendOptions(request=BuildRequest(dockerfile=""))
     for name, value in attrs.items():
         options = _apply_attribute(options, name, value)
@@ -87,7 +87,7 @@ def _apply_attribute(options: FrontendOptions, name: str, value: str) -> Fronten
         resources = replace(options.request.resources, cgroup_parent=value)
         return replace(options, request=replace(options.request, resources=resources))
     if not (name.startswith(_IGNORED_PREFIXES) or _can_ignore(name, value)):
-        raise Unsupported(f"the build option {name!r} ({value!r}) is not supported by this engine's builder")
+        raise Unsupported(f"build option {name!r} (value {value!r}) is not supported")
     return options
 
 
@@ -101,10 +101,10 @@ _MAP_FIELDS = {"build-arg": "args", "label": "labels"}
 
 
 def _check_buildkit_arg(name: str, value: str) -> None:
-    """Check a BUILDKIT_* build argument. Raises Unsupported if it would change the build."""
+    """Raise Unsupported if a BUILDKIT_* build argument would change the build."""
     built_in = name == "BUILDKIT_SYNTAX" and is_builtin_frontend(value)
     if not (built_in or name in _IGNORED_ARGS or value.lower() in ("", "0", "false")):
-        raise Unsupported(f"the build argument {name}={value} is not supported by this engine's builder")
+        raise Unsupported(f"build argument {name}={value} is not supported")
 
 
 def _with_map_entry(request: BuildRequest, field: str, key: str, value: str) -> BuildRequest:
@@ -121,13 +121,11 @@ def _can_ignore(name: str, value: str) -> bool:
     if name == "frontend.caps":
         caps = {cap.removesuffix("+forward") for cap in value.split(",")}
         if unknown := caps - _SUPPORTED_CAPS:
-            raise Unsupported(
-                f"the client needs {', '.join(sorted(unknown))}, which this engine's builder does not have"
-            )
+            raise Unsupported(f"the client requires unsupported frontend capabilities: {', '.join(sorted(unknown))}")
         return True
     if name == "requestid":
         raise Unsupported(
-            f"only building is supported, not the call {value.removeprefix('frontend.')!r} (--check, --call)"
+            f"frontend call {value.removeprefix('frontend.')!r} is not supported: build without --check or --call"
         )
     return name == "multi-platform" and value in ("", "false")
 
@@ -139,13 +137,13 @@ def _parse_no_cache(value: str) -> dict[str, object]:
 
 def _parse_resolve_mode(value: str) -> dict[str, object]:
     if value not in ("pull", "local", "default", ""):
-        raise Unsupported(f"the image resolve mode {value!r} is not supported: pull, local or default")
+        raise Unsupported(f"image resolve mode {value!r} is not supported: use pull, local or default")
     return {"pull": value == "pull"}
 
 
 def _parse_platform(value: str) -> dict[str, object]:
     if "," in value:
-        raise Unsupported(f"one image holds one platform: build {value!r} one by one")
+        raise Unsupported(f"multi-platform builds are not supported: build each platform in {value!r} separately")
     return {"platform": value}
 
 
@@ -175,7 +173,7 @@ def _parse_cache_imports(value: str) -> dict[str, object]:
             for item in items
         ]
     except msgspec.MsgspecError as error:
-        raise InvalidArgument(f"the attribute 'cache-imports' is no list of caches: {error}") from None
+        raise InvalidArgument(f"invalid cache-imports attribute: {error}") from None
     return {"cache_from": _cache_refs(entries)}
 
 
@@ -197,7 +195,7 @@ def _cache_refs(entries: Iterable[Typed]) -> tuple[str, ...]:
     for entry in entries:
         if entry.type != "registry" or not entry.attrs.get("ref"):
             raise Unsupported(
-                f"a cache of type {entry.type!r} is not supported: name an image whose layers may be used, as --cache-from app:latest"
+                f"cache import of type {entry.type!r} is not supported: specify an image, such as --cache-from app:latest"
             )
         refs.append(entry.attrs["ref"])
     return tuple(refs)
@@ -217,4 +215,4 @@ def _parse_int(label: str, text: str) -> int:
     try:
         return int(text)
     except ValueError:
-        raise InvalidArgument(f"{label!r} needs a whole number, not {text!r}") from None
+        raise InvalidArgument(f"invalid value {text!r} for {label!r}: must be an integer") from None

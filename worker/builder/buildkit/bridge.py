@@ -48,7 +48,7 @@ from worker.builder.buildkit.session import BuildSessions
 from worker.builder.buildkit.sources import SourceFetcher
 
 _SERVICE_PATH = "/moby.buildkit.v1.frontend.LLBBridge/"
-_BUILD_ID_HEADER = "buildkit-controlapi-buildid"  # identifies the build
+_BUILD_ID_HEADER = "buildkit-controlapi-buildid"
 # Capabilities that clients check before building. They refuse to start without "return" and "returnmap".
 _FRONTEND_CAPS = (
     "solve.base",
@@ -131,7 +131,7 @@ class LLBBridgeService:
 
     async def _find_tree(self, headers: Headers, ref: str) -> Path:
         if (tree := (await self._get_job(headers)).fetched_dirs.get(ref)) is None:
-            raise Unsupported("files can be read of repositories and downloads only")
+            raise Unsupported("reading files is supported only for git repositories and downloads")
         return tree
 
     async def _return(self, headers: Headers, request: ReturnRequest) -> Empty:
@@ -146,7 +146,7 @@ class LLBBridgeService:
             return Empty()
         image = request.result.ref.id if request.result and request.result.ref else ""
         if image and image not in job.images:
-            raise NotFound(f"{image!r} is no result of this build")
+            raise NotFound(f"image {image!r} is not a result of this build")
         job.frontend_result.set_result(image)
         return Empty()
 
@@ -156,7 +156,7 @@ class LLBBridgeService:
     async def build(self, job: BuildJob, frontend: str, attrs: Mapping[str, str], imports: Iterable[Typed]) -> str:
         """Run the build that the attributes describe and return the image id. Raises ShoalError."""
         if frontend not in FRONTENDS:
-            raise Unsupported(f"the frontend {frontend!r} is not supported: this engine's builder reads Dockerfiles")
+            raise Unsupported(f"frontend {frontend!r} is not supported: only Dockerfile builds are supported")
         job.attrs = dict(attrs)
         options = parse_frontend_attrs(attrs, imports)
         try:
@@ -193,6 +193,5 @@ def _ping_response(worker: Worker) -> Pong:
 
 
 def _with_location(error: ShoalError, progress: StatusBuffer) -> Exception:
-    """Attach the Dockerfile location to the error, if it is known."""
     line = parse_error_line(error) or (progress.failed_step.line if progress.failed_step else 0)
     return DockerfileStatusError(error, progress.source, line) if progress.source and line else error

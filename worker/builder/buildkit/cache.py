@@ -47,7 +47,7 @@ def parse_cache_filters(texts: Sequence[str], unused_for: int = 0) -> Filters:
         name, operator, value = _split_filter(text)
         if name not in CACHE_FILTERS or (name in _BOOLEAN_FILTERS) == bool(operator):
             raise InvalidArgument(
-                f"the cache filter {text!r} is not supported: name==value, id~=prefix, or one of {', '.join(_BOOLEAN_FILTERS)}"
+                f"invalid cache filter {text!r}: use name==value, id~=prefix, or one of {', '.join(_BOOLEAN_FILTERS)}"
             )
         values.setdefault(name, []).append(value if operator else "true")
     if unused_for:

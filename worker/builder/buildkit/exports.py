@@ -20,19 +20,14 @@ class Export(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_exporters(exporters: Sequence[Typed]) -> tuple[Export, ...]:
-    """Parse the exporters. Raises Unsupported for an unknown type."""
     return tuple(_parse_exporter(exporter) for exporter in exporters)
 
 
 def _parse_exporter(exporter: Typed) -> Export:
-    """Parse one exporter, using only its "name" attribute.
-
-    Clients add attributes for other engines' exporters, which Docker also ignores. With `push`, the client itself requests the
-    push.
-    """
+    """Use only the "name" attribute and ignore the rest, as Docker does. With `push`, the client itself requests the push."""
     if exporter.type not in _EXPORTER_TYPES:
         raise Unsupported(
-            f"an output of type {exporter.type!r} is not supported: an image here, or its files (tar, local)"
+            f"output type {exporter.type!r} is not supported: load the image into the engine, or use type=tar or type=local"
         )
     return Export(kind=exporter.type, tags=tuple(tag for tag in exporter.attrs.get("name", "").split(",") if tag))
 
@@ -42,5 +37,5 @@ def check_cache_exports(entries: Iterable[Typed]) -> None:
     for entry in entries:
         if entry.type != "inline":
             raise Unsupported(
-                f"writing a cache of type {entry.type!r} is not supported: push the image and use --cache-from"
+                f"cache export of type {entry.type!r} is not supported: push the image and use --cache-from"
             )

@@ -14,7 +14,6 @@ _MAX_READ_SIZE = 8 << 20  # bytes per response
 
 
 def stat_file(directory: Path, path: str) -> Stat:
-    """Return a file's metadata. Raises NotFound."""
     fd = _open(directory, path, os.O_PATH)
     try:
         return to_fsutil_stat(os.fstat(fd), os.path.basename(path))

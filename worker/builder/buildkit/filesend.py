@@ -45,7 +45,6 @@ class _Sender:
         self._paths: list[str] = []  # in listing order
 
     async def send_listing(self) -> None:
-        """Send each file's metadata in walk order."""
         stats = _walk(self._directory)
         while batch := await asyncio.to_thread(lambda: list(islice(stats, _STAT_BATCH_SIZE))):
             for stat in batch:
@@ -60,7 +59,7 @@ class _Sender:
                 if packet.type == REQUEST:
                     await self._send_file(packet.id)
                 elif packet.type == FAILURE:
-                    raise OSError(f"the client could not write the files: {packet.data.decode(errors='replace')}")
+                    raise OSError(f"the client failed to write the files: {packet.data.decode(errors='replace')}")
                 elif packet.type == FINISH:
                     await self._pipe.send(Packet(type=FINISH))
                     return

@@ -33,7 +33,7 @@ _METHOD_PATH = "/moby.filesync.v1.FileSync/DiffCopy"
 _STAT_FIELD_TAG = b"\x12"  # first byte of a packet whose first field is `stat`
 _REQUEST_BATCH_SIZE = 500  # requests encoded before yielding to the event loop
 _SMALL_LISTING_SIZE, _SMALL_FILE_SIZE = 512, 16 << 10  # bytes
-_INCOMPLETE = "the client ended the transfer of its files before they were complete"
+_INCOMPLETE = "the client closed the file transfer before it was complete"
 BytesCallback = Callable[[int], None]
 PacketStream = MessageStream[Packet, Packet]
 
@@ -48,10 +48,8 @@ async def sync_directory(
     exclude: Sequence[str] = (),
     advance: BytesCallback = lambda _: None,
 ) -> BuildContext:
-    """Mirror the client's directory `name` into `folder`. `only` restricts the paths, and `exclude` holds .dockerignore lines.
-
-    `advance` is called with the number of bytes as they arrive. Raises CallFailed, StreamLost, InvalidArgument, TooLarge,
-    NoSpace.
+    """Mirror the client's directory `name` into `directory`. `only` restricts the paths; `exclude` holds .dockerignore lines.
+    Raises CallFailed, StreamLost, InvalidArgument, TooLarge, NoSpace.
     """
     metadata = [("dir-name", name), *_list_metadata("followpaths", only), *_list_metadata("exclude-patterns", exclude)]
     async with caller.open(_METHOD_PATH, Packet, metadata) as pipe:
@@ -89,15 +87,13 @@ async def _receive_listing(pipe: PacketStream) -> bytes:
                 return bytes(listing)
             listing += encode_record(packet)
         if len(listing) > MAX_LISTING:
-            raise TooLarge("the build context has too many files: leave some out by a .dockerignore")
+            raise TooLarge("build context has too many files: exclude some with .dockerignore")
     raise InvalidArgument(_INCOMPLETE)
 
 
 def _prefetch_indexes(listing: bytes) -> Sequence[int]:
     """Return all file indexes if the listing has only a few small files, such as a Dockerfile, and otherwise none.
-
-    The mirror always needs such files, so this saves a round trip to it. It is all or none because a client sends each file only
-    once.
+    This saves a round trip to the mirror. It is all or none because a client sends each file only once.
     """
     stats = (
         [decode(packet, Packet).stat for packet in decode_records(listing)]
@@ -141,7 +137,9 @@ def _expect_type(packet: Packet, kind: int) -> Packet:
     if packet.type == FAILURE:
         raise InvalidArgument(f"the client failed to send its files: {packet.data.decode(errors='replace')}")
     if packet.type != kind:
-        raise InvalidArgument(_INCOMPLETE if packet.type == FINISH else "the client sent what it was not asked for")
+        raise InvalidArgument(
+            _INCOMPLETE if packet.type == FINISH else "unexpected packet type from the client during file transfer"
+        )
     return packet
 
 

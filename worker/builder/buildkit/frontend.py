@@ -48,7 +48,7 @@ class BuildKitFrontend:
     async def _serve_tunneled_session(self, headers: Mapping[str, str], pipe: MessageStream[Bytes, Bytes]) -> None:
         """Serve a session tunneled through a gRPC call, for clients that have only this connection."""
         if not (id := headers.get(SESSION_HEADER.lower(), "")):
-            raise InvalidArgument(f"the header {SESSION_HEADER} is missing: it names the session")
+            raise InvalidArgument(f"missing required header {SESSION_HEADER}")
         await self.serve_session(id, GrpcTunnel(pipe), headers.get(SHARED_KEY_HEADER.lower(), ""))
 
     async def get_session(self, id: str) -> BuildSession:
@@ -56,5 +56,4 @@ class BuildKitFrontend:
         return await self._sessions.get(id)
 
     async def serve_session(self, id: str, transport: ByteTransport, shared_key: str = "") -> None:
-        """Serve a client's session until it disconnects."""
         await self._sessions.serve(id, transport, shared_key)

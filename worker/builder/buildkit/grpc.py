@@ -69,7 +69,6 @@ class MessageStream(Generic[Q, A]):
         return [decode(data, self._message_type) for data in await self.receive_encoded()]
 
     async def receive_encoded(self) -> list[bytes]:
-        """Receive messages like `receive`, but without decoding them."""
         while not (messages := self._pop_messages()):
             data = await self.stream.read()
             if not data:
@@ -82,7 +81,7 @@ class MessageStream(Generic[Q, A]):
         """Return the first message. No further messages are expected."""
         messages = await self.receive()
         if not messages:
-            raise CallFailed(INTERNAL, "the call ended without an answer")
+            raise CallFailed(INTERNAL, "gRPC stream ended without a message")
         return messages[0]
 
     def _pop_messages(self) -> list[bytes]:
@@ -90,7 +89,7 @@ class MessageStream(Generic[Q, A]):
         while len(data) - offset >= _MESSAGE_PREFIX.size:
             compressed, length = _MESSAGE_PREFIX.unpack_from(data, offset)
             if compressed or length > _MAX_MESSAGE_SIZE:
-                raise TooLarge(f"a gRPC message of {length} bytes, or a compressed one, is not taken")
+                raise TooLarge(f"gRPC message of {length} bytes is too large or compressed")
             if (end := offset + _MESSAGE_PREFIX.size + length) > len(data):
                 break
             messages.append(data[end - length : end])
@@ -108,8 +107,7 @@ def _check_status(headers: Mapping[str, str]) -> None:
 @dataclass(frozen=True)
 class GrpcMethod:
     """A gRPC method. `handler(headers, request)` is a coroutine for a unary response, or an async generator for a stream.
-
-    With `both_ways` (bidirectional streaming), it is a coroutine that receives the MessageStream instead of a request.
+    If `bidirectional`, it is a coroutine that receives the MessageStream instead of a request.
     """
 
     request: type[Any]
@@ -133,7 +131,7 @@ class GrpcServer:
         try:
             method = self._methods.get(path)
             if method is None:
-                raise GrpcStatusError(UNIMPLEMENTED, f"{path} is not supported by this engine's builder")
+                raise GrpcStatusError(UNIMPLEMENTED, f"gRPC method {path} is not supported")
             pipe: MessageStream[Any, Any] = MessageStream(stream, method.request)
             if method.both_ways:
                 await stream.send_headers([(":status", "200"), _CONTENT_TYPE])
@@ -149,7 +147,7 @@ class GrpcServer:
         except CallFailed as failure:
             await _send_trailers(stream, failure.code, failure.message)
         except (OSError, ValueError) as error:
-            log.exception("call failed", path=path)
+            log.exception("gRPC call failed", path=path)
             await _send_trailers(stream, INTERNAL, mask_credentials(f"internal error: {type(error).__name__}: {error}"))
 
     @staticmethod

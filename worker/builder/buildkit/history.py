@@ -93,7 +93,7 @@ class HistoryService:
         for job in self._jobs.list_jobs():
             if job.ended_at and digest_of(data := _trace(job)) == digest:
                 return job, data
-        raise NotFound(f"no build has left {digest}")
+        raise NotFound(f"content digest {digest}: not found")
 
 
 def _history_record(job: BuildJob) -> HistoryRecord:

@@ -85,12 +85,10 @@ class Http2Stream:
 
     @property
     def peer_ended(self) -> bool:
-        """Whether the peer has closed its side."""
         return self._peer_ended
 
     @property
     def lost_reason(self) -> str:
-        """The reason that the stream was lost, or "" if it was not."""
         return self._lost_reason
 
     def _add_headers(self, headers: Iterable[tuple[str, str]]) -> None:
@@ -210,13 +208,12 @@ class Http2Connection:
             await self.reset_stream(stream)
 
     def _on_stream_reset(self, stream: Http2Stream) -> None:
-        """Handle a reset by the peer: fail the stream and cancel its handler."""
-        stream.feed(lost="the other side gave it up")
+        stream.feed(lost="stream reset by peer")
         if task := self._tasks.get(stream.stream_id):
             task.cancel()
 
     def _fail_all_streams(self) -> None:
-        self._closed_reason = "the other side is gone"
+        self._closed_reason = "connection closed by peer"
         for stream in self._streams.values():
             stream.feed(lost=self._closed_reason)
         self._window_changed.set()
@@ -286,9 +283,7 @@ class Http2Connection:
 
     async def _flush(self) -> None:
         """Queue h2's pending output. Large amounts are sent immediately, which applies backpressure.
-
-        Small frames are batched until other ready tasks have run, because each write wakes the peer and one response alone is
-        three frames.
+        Small frames are batched until other ready tasks have run: each write wakes the peer, and one response is three frames.
         """
         if data := self._h2.data_to_send():
             self._reads_since_send = 0

@@ -22,9 +22,7 @@ _CANCELED = 1  # gRPC status code
 
 class BuildJob:
     """One build. `frontend_result` completes when the client's frontend finishes.
-
-    `attrs` are the frontend attributes, `exporter_response` is the result sent to the client, and `parent` is the client's trace
-    span.
+    `attrs` are the frontend attributes, `exporter_response` is the result for the client, and `parent` is its trace span.
     """
 
     def __init__(self, request: SolveRequest, parent: ParentSpan) -> None:
@@ -71,7 +69,7 @@ class BuildJobs:
     def delete(self, ref: str) -> None:
         """Delete a finished job. Raises NotFound if it is running or unknown."""
         if self._finished.pop(ref, None) is None:
-            raise NotFound(f"no build {ref} has ended")
+            raise NotFound(f"cannot delete build {ref}: it is still running or does not exist")
         self._notify()
 
     def pin(self, ref: str, *, pinned: bool) -> None:
@@ -86,12 +84,9 @@ class BuildJobs:
 
     @asynccontextmanager
     async def start_job(self, request: SolveRequest, traceparent: str = "") -> AsyncIterator[BuildJob]:
-        """Register a job for the duration of the block. `traceparent` is the client's `traceparent` header.
-
-        Even a rejected job gets an empty status stream, because clients wait for it to end.
-        """
+        """Register a job during the block. Even a rejected job gets an empty status stream, because clients wait for it to end."""
         if request.ref in self._running:
-            raise Conflict(f"the build {request.ref} runs already")
+            raise Conflict(f"build {request.ref} is already running")
         job = BuildJob(request, parse_traceparent(traceparent, request.ref))
         self._running[request.ref] = job
         self._notify()
@@ -125,7 +120,7 @@ class BuildJobs:
         """Return a running job, waiting briefly for it to start. Raises NotFound."""
         job = await self.wait_for_job(ref)
         if self._running.get(ref) is not job:
-            raise NotFound(f"the build {ref} has ended")
+            raise NotFound(f"build {ref} has already finished")
         return job
 
     async def wait_for_job(self, ref: str) -> BuildJob:

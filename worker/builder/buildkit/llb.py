@@ -17,7 +17,7 @@ from common.fs.gitsource import parse_git
 from worker.builder.buildkit.messages import Copy, Definition, FileAction, FileOperation, Input, Operation, Source
 from worker.builder.buildkit.protobuf import decode, encode
 
-LLB_UNSUPPORTED = "this engine's builder reads Dockerfiles, not LLB definitions"
+LLB_UNSUPPORTED = "LLB definitions are not supported: build from a Dockerfile"
 IMAGE_SCHEME = "docker-image://"
 _GIT_SCHEME = "git://"
 _HTTP_SCHEMES = ("http://", "https://")
@@ -30,20 +30,14 @@ _IGNORED_ATTRS = frozenset(
 
 
 class RemoteSource(msgspec.Struct, frozen=True):
-    """An image, a git repository (with ref and subdirectory) or a download.
-
-    A download is the single file `name` or, if `name` is empty, an archive to unpack.
-    """
+    """An image, a git repository (with ref and subdirectory) or a download: the file `name`, or an archive if that is empty."""
 
     address: str
     name: str = ""
 
 
 def image_definition(image: str) -> Definition:
-    """Return LLB that refers to an image: a source operation and a terminal operation.
-
-    Clients use such a definition to pass the result of one build to the next.
-    """
+    """Return LLB that refers to an image, which clients use to pass the result of one build to the next."""
     source = encode(Operation(source=Source(identifier=f"{IMAGE_SCHEME}{image}")))
     terminal = encode(Operation(inputs=(Input(digest=_digest(source)),)))
     return Definition(operations=(source, terminal), metadata={_digest(source): b"", _digest(terminal): b""})
@@ -91,7 +85,7 @@ def _parse_source(source: Source) -> RemoteSource:
     else:
         raise Unsupported(LLB_UNSUPPORTED)
     if unknown := sorted(attrs.keys() - _IGNORED_ATTRS):
-        raise Unsupported(f"{source.identifier} with {', '.join(unknown)} is not supported by this engine's builder")
+        raise Unsupported(f"unsupported attributes for source {source.identifier}: {', '.join(unknown)}")
     return remote
 
 
@@ -105,7 +99,7 @@ def _git_url(identifier: str, attrs: dict[str, str]) -> str:
         f"#{fragment}" if fragment else ""
     )
     if parse_git(address) is None:
-        raise Unsupported(f"{address} is no address of a repository that this engine's builder knows")
+        raise Unsupported(f"unsupported git repository URL: {address}")
     return address
 
 
@@ -124,7 +118,7 @@ def _apply_copy(source: RemoteSource, copy: Copy) -> RemoteSource:
         url, _, fragment = source.address.partition("#")
         reference, _, subdir = fragment.partition(":")
         return RemoteSource(f"{url}#{reference}:{posixpath.join(subdir, path)}")
-    raise Unsupported(f"a copy of {path!r} from {source.address} is not supported by this engine's builder")
+    raise Unsupported(f"copying {path!r} from {source.address} is not supported")
 
 
 def resolve_inputs(attrs: Mapping[str, str], inputs: Mapping[str, Definition]) -> dict[str, str]:
@@ -134,10 +128,10 @@ def resolve_inputs(attrs: Mapping[str, str], inputs: Mapping[str, Definition]) -
     for name, value in attrs.items():
         if name.startswith("context:") and value.startswith(_INPUT_PREFIX):
             if (key := value.removeprefix(_INPUT_PREFIX)) not in sources:
-                raise InvalidArgument(f"the build context {value!r} is not among the request's inputs")
+                raise InvalidArgument(f"build context {value!r} not found in the frontend inputs")
             resolved[name] = sources[key].address
     if "context" in sources:
         if sources.get("dockerfile", sources["context"]) != sources["context"]:
-            raise Unsupported("a Dockerfile from another place than the build context is not supported")
+            raise Unsupported("a Dockerfile from a different source than the build context is not supported")
         resolved["context"] = sources["context"].address
     return resolved

@@ -44,7 +44,7 @@ class ListWorkersResponse(Message, frozen=True, kw_only=True):
 
 
 class Typed(Message, frozen=True, kw_only=True):
-    """A type with attributes. It serves as both CacheOptionsEntry and Exporter."""
+    """Serves as both CacheOptionsEntry and Exporter."""
 
     type: Annotated[str, 1] = ""
     attrs: Annotated[dict[str, str], 2] = {}

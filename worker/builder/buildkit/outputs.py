@@ -31,7 +31,7 @@ class ResultExporter:
         """Send the requested outputs to the client and return the exporter response. Raises ShoalError."""
         if not image:
             if job.exports:
-                raise NotFound("the build made no image, so there is nothing to put out")
+                raise NotFound("nothing to export: the build produced no image")
             return {}
         for export in job.exports:
             if export.kind != "moby":
@@ -55,7 +55,7 @@ async def send_files(
             else:
                 await send_directory(session.grpc_client, root)
         except (CallFailed, StreamLost, OSError) as error:
-            raise InvalidArgument(f"the client did not take the build's output: {error}") from None
+            raise InvalidArgument(f"failed to send the build output to the client: {error}") from None
 
 
 async def _send_archive(client: GrpcClient, root: Path) -> None:

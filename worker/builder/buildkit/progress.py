@@ -112,7 +112,6 @@ class StatusBuffer:
         self.source = SourceInfo(filename=name, data=text.encode())
 
     def close(self) -> None:
-        """Mark the end of the events."""
         self._closed.set()
         self._changed.set()
 

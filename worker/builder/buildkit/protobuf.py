@@ -33,7 +33,7 @@ class _Timestamp(Message, frozen=True, kw_only=True):
 
 @dataclass(frozen=True)
 class _Codec:
-    """The wire type of a value, with functions that encode and decode it without its tag."""
+    """Encodes and decodes a value without its tag."""
 
     wire: int
     write: Callable[[Any], bytes]
@@ -72,10 +72,10 @@ def decode(data: bytes, kind: type[M]) -> M:
             if field is None:
                 continue
             if wire != field.kind.wire:
-                raise ValueError(f"field {number} has wire type {wire}")
+                raise ValueError(f"field {number} has unexpected wire type {wire}")
             _store_field(values, field, raw)
     except (ValueError, IndexError) as error:
-        raise InvalidArgument(f"not a {kind.__name__} of Protocol Buffers: {error}") from None
+        raise InvalidArgument(f"invalid protobuf message {kind.__name__}: {error}") from None
     return kind(**{name: tuple(value) if isinstance(value, list) else value for name, value in values.items()})
 
 

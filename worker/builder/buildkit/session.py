@@ -30,7 +30,7 @@ class BuildSession:
     """Implements BuildClient over one client's session. Methods raise InvalidArgument if the client fails or disconnects."""
 
     def __init__(self, caller: GrpcClient, shared_key: str = "") -> None:
-        """Wrap a session. Sessions with the same `shared_key` have the same client directories."""
+        """Sessions with the same `shared_key` have the same client directories."""
         self.grpc_client = caller
         self.shared_key = shared_key
 
@@ -41,9 +41,9 @@ class BuildSession:
         except CallFailed as failed:
             if failed.code in (NOT_FOUND, UNIMPLEMENTED):
                 return None
-            raise InvalidArgument(f"the client could not give the secret {id!r}: {failed.message}") from None
+            raise InvalidArgument(f"failed to get secret {id!r} from the client: {failed.message}") from None
         except StreamLost as lost:
-            raise InvalidArgument(f"the client could not give the secret {id!r}: {lost}") from None
+            raise InvalidArgument(f"failed to get secret {id!r} from the client: {lost}") from None
 
     async def get_credentials(self, registry: str) -> Credentials:
         """Return the client's credentials for a registry. A secret without a user name is an identity token."""
@@ -63,7 +63,7 @@ class BuildSession:
         except CallFailed:
             return False
         except StreamLost as error:
-            raise InvalidArgument(f"the client could not say whether it has the SSH agent {id!r}: {error}") from None
+            raise InvalidArgument(f"failed to check the client's SSH agent {id!r}: {error}") from None
         return True
 
     async def forward_ssh_agent(self, id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -89,7 +89,7 @@ class BuildSession:
                     for message in messages:
                         yield message.data
         except (CallFailed, StreamLost) as error:
-            raise InvalidArgument(f"the client's upload broke off: {error}") from None
+            raise InvalidArgument(f"failed to read the upload from the client: {error}") from None
 
 
 async def _forward_requests(reader: asyncio.StreamReader, pipe: MessageStream[Bytes, Bytes]) -> None:
@@ -128,7 +128,6 @@ class BuildSessions:
         self._connected: Rendezvous[BuildSession] = Rendezvous()
 
     async def serve(self, id: str, transport: ByteTransport, shared_key: str = "") -> None:
-        """Serve a session until the client closes it."""
         connection = Http2Connection(transport)
         with self._connected.offer(id, BuildSession(GrpcClient(connection), shared_key)):
             await connection.run()
@@ -138,4 +137,4 @@ class BuildSessions:
         try:
             return await self._connected.get(id)
         except TimeoutError:
-            raise Unavailable(f"the client's session {id!r} did not come: its files cannot be had") from None
+            raise Unavailable(f"timed out waiting for client session {id!r} to connect") from None

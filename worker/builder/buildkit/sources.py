@@ -46,7 +46,7 @@ class SourceFetcher:
         helpers: HelperPool,
         room: int,
     ) -> None:
-        """Create a fetcher. `room` limits the unpacked size of an archive, in bytes."""
+        """`max_unpacked_size` limits an archive, in bytes."""
         self._persistent_dir = kept
         self.session = session
         self._work_dir = folder
@@ -77,12 +77,11 @@ class SourceFetcher:
         return request, context
 
     async def fetch(self, source: RemoteSource) -> Path:
-        """Fetch a remote source and return its directory. Raises ShoalError."""
         if source.name:
             return await self._download(source)
         directory, dockerfile = await self._fetch_remote_context(source.address)
         if dockerfile is not None:
-            raise InvalidArgument(f"{source.address} is no archive")
+            raise InvalidArgument(f"{source.address} is not a tar archive")
         return directory
 
     async def _download(self, source: RemoteSource) -> Path:
@@ -100,30 +99,28 @@ class SourceFetcher:
         ) as advance:
             names = (options.filename, f"{options.filename}{_DOCKERIGNORE}", options.filename.lower())
             return (
-                await self._sync_from_client(options.dockerfile_from, directory, only=names, advance=advance)
+                await self._sync_from_client(options.dockerfile_from, directory, only=names, on_bytes=advance)
             ).folder
 
     async def _sync_context(self, name: str, ignore: str | None, paths: tuple[str, ...] | None) -> BuildContext:
-        """Sync the main context from the client.
-
-        `ignore` is the text of the Dockerfile-specific .dockerignore, which takes precedence over the context's. `paths` are all
-        the paths that the Dockerfile reads, if known.
+        """Sync the main context from the client. `paths` are all the paths that the Dockerfile reads, if known.
+        `ignore` is the text of the Dockerfile-specific .dockerignore, which takes precedence over the context's.
         """
         if ignore is None:
             async with self._transfer_step(f"[internal] load {_DOCKERIGNORE}", "context") as advance:
                 synced = await self._sync_from_client(
-                    name, self._create_dir("ignore"), only=(_DOCKERIGNORE,), advance=advance
+                    name, self._create_dir("ignore"), only=(_DOCKERIGNORE,), on_bytes=advance
                 )
             ignore = read_dockerignore(synced.folder)
         exclude, lock, fetched = _ignore_patterns(ignore), asyncio.Lock(), list[BuildContext]()
 
-        async def sync_all(step: str = "[internal] load the whole build context") -> BuildContext:
+        async def sync_all(step: str = "[internal] load full build context") -> BuildContext:
             async with lock:
                 if not fetched:
                     async with self._transfer_step(step, "context") as advance:
                         fetched.append(
                             await self._sync_from_client(
-                                name, await self._mirror_dir(name), exclude=exclude, advance=advance
+                                name, await self._mirror_dir(name), exclude=exclude, on_bytes=advance
                             )
                         )
             return fetched[0]
@@ -134,7 +131,7 @@ class SourceFetcher:
             return BuildContext(folder=self._create_dir("nothing"), whole=sync_all)
         directory = await self._mirror_dir(f"{' '.join(paths)} in {name}")
         async with self._transfer_step(_LOAD_CONTEXT_STEP, "context") as advance:
-            subset = await self._sync_from_client(name, directory, only=paths, exclude=exclude, advance=advance)
+            subset = await self._sync_from_client(name, directory, only=paths, exclude=exclude, on_bytes=advance)
         return (
             await sync_all()
             if await asyncio.to_thread(traverses_symlink, subset.folder, paths)
@@ -169,20 +166,20 @@ class SourceFetcher:
         kind, _, dir_name = source.partition(":")
         if kind != "local":
             raise Unsupported(
-                f"the build context {name!r} at {source!r} is not supported: give a folder, a git repository or docker-image://NAME"
+                f"unsupported source {source!r} for build context {name!r}: use a directory, a git repository or docker-image://NAME"
             )
         async with self._transfer_step(f"[context {name}] load from client", name) as advance:
             ignore_dir, mirror = self._create_dir(f"ignore-{dir_name}"), await self._mirror_dir(dir_name)
-            synced = await self._sync_from_client(dir_name, ignore_dir, only=(_DOCKERIGNORE,), advance=advance)
+            synced = await self._sync_from_client(dir_name, ignore_dir, only=(_DOCKERIGNORE,), on_bytes=advance)
             return await self._sync_from_client(
-                dir_name, mirror, exclude=_ignore_patterns(read_dockerignore(synced.folder)), advance=advance
+                dir_name, mirror, exclude=_ignore_patterns(read_dockerignore(synced.folder)), on_bytes=advance
             )
 
     async def _sync_from_client(self, name: str, directory: Path, **options: object) -> BuildContext:
         try:
             return await filesync.sync_directory(self.session.grpc_client, name, directory, self.helpers, **options)  # type: ignore[arg-type]
         except (CallFailed, StreamLost) as error:
-            raise InvalidArgument(f"the client's files cannot be had: {error}") from None
+            raise InvalidArgument(f"failed to transfer files from the client: {error}") from None
 
     async def _mirror_dir(self, name: str) -> Path:
         """Return the mirror directory for a client directory. It persists across builds if the client has a shared key."""

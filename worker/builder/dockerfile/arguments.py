@@ -59,7 +59,7 @@ class InstructionArgs:
             value = self.text[len(words[0]) :].strip()
             if not value:
                 raise InvalidArgument(
-                    f"{self.line.keyword} must have two arguments: write {self.line.keyword} {words[0]}=VALUE"
+                    f"{self.line.keyword} must have two arguments: use {self.line.keyword} {words[0]}=VALUE"
                 )
             return ((words[0], value),)
         parts = [word.partition("=") for word in words]

@@ -50,11 +50,10 @@ class Expander:
         self._expanded_length = 0
 
     def expand(self, text: str, variables: Mapping[str, str]) -> str:
-        """Expand one word. Raises InvalidArgument."""
         result = expand(text, variables, self.escape)
         self._expanded_length += len(result)
         if self._expanded_length > MAX_TOTAL_EXPANSION:
-            raise InvalidArgument(f"variables make more than {MAX_TOTAL_EXPANSION >> 20} MB of these instructions")
+            raise InvalidArgument(f"variable expansion exceeds the total limit of {MAX_TOTAL_EXPANSION >> 20} MB")
         return result
 
 
@@ -71,7 +70,7 @@ class _Lexer:
         self._substituted_length += len(value)
         if self._substituted_length > MAX_EXPANSION:
             start = self._text if len(self._text) <= 40 else f"{self._text[:40]}…"
-            raise InvalidArgument(f"variables make more than {MAX_EXPANSION >> 20} MB of {start!r}")
+            raise InvalidArgument(f"variable expansion of {start!r} exceeds the limit of {MAX_EXPANSION >> 20} MB")
         return value
 
     def read_tokens(self, stop: str = "") -> list[tuple[str, bool]]:
@@ -90,7 +89,7 @@ class _Lexer:
             else:
                 tokens.append((char, False))
         if stop:
-            raise InvalidArgument(f"unexpected end of {self._text!r}: a closing {stop!r} is missing")
+            raise InvalidArgument(f"unexpected end of {self._text!r}: missing closing {stop!r}")
         return tokens
 
     def _next_char(self) -> str:
@@ -103,7 +102,7 @@ class _Lexer:
     def _read_single_quoted(self) -> str:
         end = self._text.find("'", self._position)
         if end < 0:
-            raise InvalidArgument(f"unexpected end of {self._text!r}: a closing single quote is missing")
+            raise InvalidArgument(f"unexpected end of {self._text!r}: missing closing single quote")
         piece, self._position = self._text[self._position : end], end + 1
         return piece
 
@@ -119,14 +118,14 @@ class _Lexer:
                 result += self._next_char()
             else:
                 result += char
-        raise InvalidArgument(f"unexpected end of {self._text!r}: a closing double quote is missing")
+        raise InvalidArgument(f"unexpected end of {self._text!r}: missing closing double quote")
 
     def _read_variable(self) -> str:
         braces = self._peek() == "{"
         match = _VARIABLE_NAME.match(self._text, self._position + braces)
         if not match:
             if braces:
-                raise InvalidArgument(f"bad substitution in {self._text!r}: a variable's name must follow '${{'")
+                raise InvalidArgument(f"bad substitution in {self._text!r}: expected a variable name after '${{'")
             return "$"
         self._position = match.end()
         value = self._variables.get(match[0])
@@ -135,7 +134,7 @@ class _Lexer:
     def _apply_modifier(self, name: str, value: str | None) -> str:
         """Parse and apply the modifier that follows the name in "${name…}"."""
         if not self._peek():
-            raise InvalidArgument(f"unexpected end of {self._text!r}: a closing brace is missing")
+            raise InvalidArgument(f"unexpected end of {self._text!r}: missing closing brace")
         operator = self._next_char()
         if operator == "}":
             return value or ""
@@ -197,11 +196,10 @@ class _Lexer:
                 pattern += char + self._next_char()
             else:
                 pattern += char
-        raise InvalidArgument(f"unexpected end of {self._text!r}: a closing {stop!r} is missing")
+        raise InvalidArgument(f"unexpected end of {self._text!r}: missing closing {stop!r}")
 
 
 def _strip_prefix(pattern: Iterable[str], value: str) -> str:
-    """Remove the prefix of `value` that matches the pattern, if any."""
     match = compile_regex("(?s)" + "".join(pattern)).match(value)
     return value[match.end() :] if match else value
 

@@ -50,7 +50,7 @@ class InstructionFlags:
     def pop_value(self, name: str) -> str:
         values = self.pop_all(name)
         if len(values) > 1:
-            raise InvalidArgument(f"flag --{name} of {self._keyword} is given more than once")
+            raise InvalidArgument(f"duplicate flag specified: --{name} for {self._keyword}")
         return values[0] if values else ""
 
     def pop_bool(self, name: str) -> bool | None:
@@ -66,7 +66,7 @@ class InstructionFlags:
             name = self._remaining[0][0]
             suggestion = closest_match(name, self._valid_names)
             hint = f" (did you mean --{suggestion}?)" if suggestion else ""
-            raise InvalidArgument(f"unknown flag: --{name} of {self._keyword}{hint}")
+            raise InvalidArgument(f"unknown flag: --{name} for {self._keyword}{hint}")
 
 
 def _unquote(word: str, escape: str) -> str:
@@ -87,7 +87,6 @@ def _unquote(word: str, escape: str) -> str:
 
 
 def parse_run_mount(text: str) -> RunMount:
-    """Parse the value of one `--mount` flag. Raises InvalidArgument."""
     options: dict[str, str | None] = {}
     for field in _split_fields(text):
         name, equals, value = field.partition("=")
@@ -106,7 +105,7 @@ def parse_run_mount(text: str) -> RunMount:
 def _validate_mount(kind: str, options: Mapping[str, str | None], text: str) -> RunMount:
     source, id = options.get("source") or "", options.get("id") or ""
     if kind == "secret" and source and id:
-        raise InvalidArgument(f"a secret is named by its id or by its source, not by both, in --mount={text}")
+        raise InvalidArgument(f"invalid --mount={text}: a secret mount cannot have both id and source")
     mount = RunMount(
         kind=kind,
         source="" if kind == "secret" else source,
@@ -127,7 +126,7 @@ def _validate_mount(kind: str, options: Mapping[str, str | None], text: str) -> 
     if "$" in mount.origin:
         raise InvalidArgument("'from' doesn't support variable expansion, define alias stage instead")
     if kind == "secret" and not (mount.id or mount.target):
-        raise InvalidArgument("a secret mount needs an id or a target")
+        raise InvalidArgument("a secret mount requires an id or a target")
     return mount
 
 

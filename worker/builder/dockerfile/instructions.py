@@ -87,7 +87,6 @@ class Copy(Instruction, frozen=True, kw_only=True):
     heredocs: tuple[Heredoc, ...] = ()
 
     def find_heredoc(self, source: str) -> Heredoc | None:
-        """Return the heredoc that a source refers to, if any."""
         name = source.lstrip("<-").strip("'\"") if source.startswith("<<") else ""
         return {document.name: document for document in self.heredocs}.get(name)
 

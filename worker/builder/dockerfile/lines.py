@@ -41,7 +41,6 @@ class LogicalLine(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def text(self) -> str:
-        """The instruction formatted for display."""
         return f"{self.keyword} {self.rest}".strip()
 
 
@@ -75,7 +74,7 @@ def _parse_directives(lines: Sequence[str]) -> Directives:
             raise parse_error(number, f"only one {name} parser directive can be used")
         values[name] = match[2]
     if values.get("escape", "\\") not in ("\\", "`"):
-        raise InvalidArgument(f"invalid escape token {values['escape']!r}: it must be a backslash or a backtick")
+        raise InvalidArgument(f"invalid escape token {values['escape']!r}: must be a backslash or a backtick")
     return Directives(**values)
 
 
@@ -111,7 +110,6 @@ def _next_continuation(lines: Sequence[str], position: int) -> tuple[str | None,
 
 
 def _strip_comment(line: str) -> str:
-    """Return "" for a whole-line comment, and otherwise the line."""
     return "" if line.lstrip().startswith("#") else line
 
 
@@ -132,7 +130,7 @@ def _read_heredocs(line: LogicalLine, lines: Sequence[str], position: int, escap
                 break
             body.append(text + "\n")
         else:
-            raise parse_error(line.number, f"unterminated heredoc: no line is {heredoc.name!r}")
+            raise parse_error(line.number, f"unterminated heredoc: missing closing delimiter {heredoc.name!r}")
         heredocs.append(msgspec.structs.replace(heredoc, data="".join(body)))
     return msgspec.structs.replace(line, heredocs=tuple(heredocs)), position
 

@@ -33,13 +33,12 @@ class Dockerfile(msgspec.Struct, frozen=True):
 
 
 def parse_dockerfile(text: str) -> Dockerfile:
-    """Parse the text of a Dockerfile. Raises InvalidArgument, Unsupported."""
     directives, lines = split_lines(text)
     check_syntax_directive(directives.syntax)
     parsed = [parse_line(line, directives.escape) for line in lines]
     if not parsed:
         problem = "is a file with no instructions" if text else "cannot be empty"
-        raise InvalidArgument(f"the Dockerfile {problem}: it begins with FROM")
+        raise InvalidArgument(f"the Dockerfile {problem}: add a FROM instruction")
     return Dockerfile(directives, parsed)
 
 
@@ -52,7 +51,7 @@ def is_builtin_frontend(frontend: str) -> bool:
 def check_syntax_directive(image: str) -> None:
     if image and not is_builtin_frontend(image):
         raise Unsupported(
-            f"the directive 'syntax={image}' is not supported: only docker/dockerfile is, which is built in"
+            f"directive 'syntax={image}' is not supported: only the built-in docker/dockerfile frontend is available"
         )
 
 
@@ -102,11 +101,9 @@ def _parse_run(args: InstructionArgs) -> Instruction:
     assert args.flags is not None
     flags = args.flags
     if (security := flags.pop_value("security")) not in ("", "sandbox"):
-        raise Unsupported(
-            f"RUN --security={security} is not supported: commands always run with a container's own rights"
-        )
+        raise Unsupported(f"RUN --security={security} is not supported: build commands always run unprivileged")
     if flags.pop_all("device"):
-        raise Unsupported("RUN --device is not supported: devices cannot be given to a build")
+        raise Unsupported("RUN --device is not supported: builds cannot access host devices")
     mounts = tuple(parse_run_mount(text) for text in flags.pop_all("mount"))
     network = flags.pop_value("network")
     if network not in ("", "default", "none", "host"):
@@ -153,7 +150,7 @@ def _parse_healthcheck(args: InstructionArgs) -> Instruction:
     }
     retries = args.flags.pop_value("retries") or "0"
     if not retries.isdigit():
-        raise InvalidArgument(f"--retries: {retries!r} is no number")
+        raise InvalidArgument(f"invalid --retries value {retries!r}: must be a non-negative integer")
     args.flags.reject_unknown()
     kind, _, args.text = args.require_text().partition(" ")
     args.text = args.text.strip()
@@ -174,7 +171,9 @@ def _parse_duration_flag(text: str, name: str) -> int:
     except ValueError:
         nanoseconds = -1
     if nanoseconds < 0 or 0 < nanoseconds < 1_000_000:
-        raise InvalidArgument(f"--{name}: {text!r} is no duration of at least 1ms: write it as 30s or 1m30s")
+        raise InvalidArgument(
+            f"invalid --{name} value {text!r}: must be a duration of at least 1ms, such as 30s or 1m30s"
+        )
     return nanoseconds
 
 
@@ -213,17 +212,17 @@ _PARSERS: dict[str, Callable[[InstructionArgs], Instruction]] = {
     "RUN": _parse_run,
     "COPY": _parse_copy,
     "ADD": _parse_copy,
-    "ENV": lambda given: ins.Env(pairs=given.pairs(), **given.common_fields),
-    "LABEL": lambda given: ins.Label(pairs=given.pairs(), **given.common_fields),
-    "WORKDIR": lambda given: ins.Workdir(path=given.require_text("exactly one argument"), **given.common_fields),
-    "USER": lambda given: ins.User(user=given.require_one_word(), **given.common_fields),
+    "ENV": lambda args: ins.Env(pairs=args.pairs(), **args.common_fields),
+    "LABEL": lambda args: ins.Label(pairs=args.pairs(), **args.common_fields),
+    "WORKDIR": lambda args: ins.Workdir(path=args.require_text("exactly one argument"), **args.common_fields),
+    "USER": lambda args: ins.User(user=args.require_one_word(), **args.common_fields),
     "SHELL": _parse_shell,
-    "CMD": lambda given: ins.Cmd(command=given.command(), **given.common_fields),
-    "ENTRYPOINT": lambda given: ins.Entrypoint(command=given.command(), **given.common_fields),
-    "EXPOSE": lambda given: ins.Expose(ports=given.require_text(), **given.common_fields),
+    "CMD": lambda args: ins.Cmd(command=args.command(), **args.common_fields),
+    "ENTRYPOINT": lambda args: ins.Entrypoint(command=args.command(), **args.common_fields),
+    "EXPOSE": lambda args: ins.Expose(ports=args.require_text(), **args.common_fields),
     "VOLUME": _parse_volume,
-    "STOPSIGNAL": lambda given: ins.StopSignal(signal=given.require_one_word(), **given.common_fields),
+    "STOPSIGNAL": lambda args: ins.StopSignal(signal=args.require_one_word(), **args.common_fields),
     "HEALTHCHECK": _parse_healthcheck,
     "ONBUILD": _parse_onbuild,
-    "MAINTAINER": lambda given: ins.Maintainer(name=given.require_text("exactly one argument"), **given.common_fields),
+    "MAINTAINER": lambda args: ins.Maintainer(name=args.require_text("exactly one argument"), **args.common_fields),
 }

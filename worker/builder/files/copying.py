@@ -68,7 +68,6 @@ class _Copier:
             extractor.finish()
 
     def _destination(self, item: ResolvedSource) -> str:
-        """Return the source's destination path in the root file system."""
         if item.includes_top and (self._target.is_directory or item.kept):
             return f"{self._target.path}/{item.kept or item.named}".strip("/")
         return self._target.path
@@ -90,7 +89,7 @@ class _Copier:
         try:
             if not is_archive(fd):
                 if self._job.get("unpack"):
-                    raise InvalidArgument(f"{item.named!r} is no archive: --unpack cannot extract it")
+                    raise InvalidArgument(f"cannot extract {item.named!r} with --unpack: not a tar archive")
                 return False
             with self._applier(self._root, keep_kind=True) as extractor:
                 extractor.extract_entries(self._target.missing_directories(self._target.path, self._owner or (0, 0)))

@@ -56,7 +56,7 @@ def read_listing(listing: bytes, client: str, cached: Mapping[bytes, FileMetadat
             _validate_item(item, modes)
             modes[item.path] = item.mode
     except (ValueError, IndexError, KeyError, TypeError, AttributeError, OverflowError) as error:
-        raise InvalidArgument(f"the client sent a list of files that cannot be read: {error}") from None
+        raise InvalidArgument(f"invalid file listing from the client: {error}") from None
     return items
 
 
@@ -64,18 +64,22 @@ def _validate_item(item: FileMetadata, modes: Mapping[str, int]) -> None:
     name = item.path
     parent, _, last = name.rpartition("/")
     if name.startswith("/") or not stat.S_ISDIR(modes.get(parent, 0)) or last in ("", ".", "..") or "\0" in name:
-        raise InvalidArgument(f"the client sent a file named {name!r}, whose folder it did not send before")
+        raise InvalidArgument(
+            f"invalid file listing from the client: {name!r} is not a valid path under a previously listed directory"
+        )
     if name in modes:
-        raise InvalidArgument(f"the client sent {name!r} twice")
+        raise InvalidArgument(f"invalid file listing from the client: duplicate entry {name!r}")
     if item.link and ("\0" in item.link or (stat.S_ISREG(item.mode) and not stat.S_ISREG(modes.get(item.link, 0)))):
-        raise InvalidArgument(f"the client sent {name!r} as a link to {item.link!r}, which is no file")
+        raise InvalidArgument(
+            f"invalid file listing from the client: link {name!r} has an invalid target {item.link!r}"
+        )
     if len(name) >= _SAFE_PATH_LENGTH:
         split_member_name(name)
 
 
 def _parse_shoal_item(description: bytes) -> FileMetadata:
     if len(description) < ENTRY_HEADER.size:
-        raise ValueError("a description is too short")
+        raise ValueError("entry is truncated")
     mode, size, seconds, device, stamp = ENTRY_HEADER.unpack_from(description)
     path, _, link = os.fsdecode(description[ENTRY_HEADER.size :]).partition("\0")
     return FileMetadata(path, mode & 0xFFFF, size, seconds * 1_000_000_000, link, device & 0xFFFFFFFF, stamp=stamp)

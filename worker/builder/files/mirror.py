@@ -37,9 +37,7 @@ FilesByNumber = dict[int, FileMetadata]
 
 class _MirrorState(NamedTuple):
     """The contents of the state file. `identity` changes whenever the files do.
-
-    `doubted` are files that could change without a change in their metadata. `on_top` is `_possibly_replaced` for the root
-    directory.
+    `unreliable` files could change without a change in their metadata. `top_level` is `_possibly_replaced` for the root.
     """
 
     listing: bytes = b""
@@ -50,7 +48,7 @@ class _MirrorState(NamedTuple):
 
 
 class _UpdatePlan(NamedTuple):
-    """The files to write (`new`) and to compare (`again`). `before` and `after` are None if the listing is unchanged."""
+    """The files to write (`new`) and to compare (`recheck`). Both listings are None if the listing is unchanged."""
 
     new: FilesByNumber
     again: FilesByNumber
@@ -173,10 +171,10 @@ def _clear(directory: Path) -> None:
 
 def _read_exactly(source: TarSource, count: int) -> bytes:
     if count > MAX_LISTING:
-        raise TooLarge("the build context has too many files: leave some out by a .dockerignore")
+        raise TooLarge("build context has too many files: exclude some with .dockerignore")
     data = source.read(count)
     if len(data) < count:
-        raise InvalidArgument("the client ended the transfer of its files before they were complete")
+        raise InvalidArgument("the client closed the file transfer before it was complete")
     return data
 
 
@@ -194,7 +192,7 @@ def _read_chunks(source: TarSource, numbers: set[int]) -> Iterator[tuple[int, by
     while pending:
         number, length = CHUNK_HEADER.unpack(_read_exactly(source, CHUNK_HEADER.size))
         if number not in pending:
-            raise InvalidArgument("the client sent the content of a file that it was not asked for")
+            raise InvalidArgument("the client sent the contents of a file that was not requested")
         if not length:
             pending.remove(number)
         yield number, _read_exactly(source, length) if length else b""

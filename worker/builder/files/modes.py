@@ -23,7 +23,7 @@ def parse_mode(text: str) -> ModeChange:
     clauses = [_CLAUSE.fullmatch(part) for part in text.split(",")]
     if not text or None in clauses:
         raise InvalidArgument(
-            f"invalid chmod parameter: '{text}': it should be octal between 0 and 07777, or like u=rwX,go=rX"
+            f"invalid chmod parameter: '{text}': must be octal between 0 and 07777, or symbolic, such as u=rwX,go=rX"
         )
     steps = [(clause[1], *action) for clause in clauses if clause for action in _ACTION.findall(clause[2])]
 

@@ -16,7 +16,7 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 class ResolvedSource(NamedTuple):
-    """A source under the directory descriptor `root`. `named` is its base name, and `kept` is the path preserved by --parents."""
+    """A source under the directory descriptor `root`. `preserved_path` is the part of its path that --parents keeps."""
 
     root: int
     source: SourcePath
@@ -46,9 +46,7 @@ def resolve_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedSourc
 
 def digest_sources(job: dict[str, Any]) -> dict[str, Any]:
     """Return the {"digest", "kind", "count"} of a job's sources.
-
-    The digest covers names, modes, links, extended attributes and content, but not times. It covers owners only if job["owners"]
-    is set.
+    The digest covers names, modes, links, extended attributes, content and, if job["owners"] is set, owners, but not times.
     """
     with ExitStack() as stack:
         sources = resolve_sources(job, stack)

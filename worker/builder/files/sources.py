@@ -24,7 +24,7 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 class SourcePath(NamedTuple):
-    """A path to copy, as it was named (a final link is followed), and whether it is a directory."""
+    """A path to copy, as it was named. If it ends in a link, `is_dir` describes the target."""
 
     path: str
     folder: bool
@@ -32,8 +32,7 @@ class SourcePath(NamedTuple):
 
 def find_sources(root: int, pattern: str, *, deep: bool = False) -> list[SourcePath]:
     """Return the paths that match. A glob may match nothing, but a missing literal path raises NotFound.
-
-    With `deep`, "**" matches any number of directories.
+    With `globstar`, "**" matches any number of directories.
     """
     path = "/".join(_normalize_parts(pattern))
     if not re.search(r"[*?\[\\]", path):
@@ -57,9 +56,7 @@ def _stat_source(root: int, path: str, pattern: str) -> SourcePath:
     try:
         fd = open_in_root(root, path or ".", os.O_PATH)
     except (FileNotFoundError, NotADirectoryError):
-        raise NotFound(
-            f"{pattern!r}: not found: it is neither in the build context's folder nor in the stage it is taken from"
-        ) from None
+        raise NotFound(f"{pattern!r}: not found in the build context or source stage") from None
     try:
         return SourcePath(path, stat.S_ISDIR(os.fstat(fd).st_mode))
     finally:
@@ -122,7 +119,7 @@ class SourceTree:
         try:
             status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
-                raise InvalidArgument(f"{self._source.path!r} is neither a file nor a folder: it cannot be copied")
+                raise InvalidArgument(f"cannot copy {self._source.path!r}: not a regular file or directory")
             yield entry_from_stat(status, self._name, fd, ""), _reader(fd, status.st_size)
         finally:
             os.close(fd)

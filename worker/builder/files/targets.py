@@ -31,7 +31,7 @@ class CopyTarget:
         self.path = resolved.strip("/")
         self._existing_stat = self._stat(self.path)
         if self._existing_stat is not None and not stat.S_ISDIR(self._existing_stat.st_mode) and folder:
-            raise InvalidArgument(f"{path!r} exists and is no folder")
+            raise InvalidArgument(f"{path!r} exists and is not a directory")
         self.is_directory = folder or (self._existing_stat is not None and stat.S_ISDIR(self._existing_stat.st_mode))
 
     def _stat(self, path: str) -> os.stat_result | None:
@@ -40,7 +40,7 @@ class CopyTarget:
         except FileNotFoundError:
             return None
         except NotADirectoryError:
-            raise InvalidArgument(f"{'/' + path!r} cannot be made: a part of it exists and is no folder") from None
+            raise InvalidArgument(f"cannot create {'/' + path!r}: a path component is not a directory") from None
         try:
             return os.fstat(fd)
         finally:

@@ -30,7 +30,6 @@ def shared_memory_path(bundle: Path) -> Path:
 
 
 def mount_shared_memory(bundle: Path, size: int, label: str) -> Path:
-    """Mount the shareable /dev/shm with `size` bytes and the SELinux `label`, and return its path."""
     path = shared_memory_path(bundle)
     path.mkdir(parents=True, exist_ok=True)
     mount(

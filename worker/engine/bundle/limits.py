@@ -12,7 +12,7 @@ _CPU_PERIOD = 100_000  # microseconds
 
 
 def oci_resources(resources: Resources, *, changing: bool = False) -> dict[str, Any]:
-    """Return only the limits that are set. Pass `changing` for an update. Device rules come from worker/engine/spec/devices.py."""
+    """Return only the limits that are set. Device rules come from worker/engine/spec/devices.py."""
     sections = {
         "memory": _memory_limits(resources),
         "cpu": _cpu_limits(resources, changing=changing),

@@ -57,9 +57,7 @@ class MountPlan:
     async def prepare_mounts(self, shm: Path | None, files: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """Return the system mounts, then `files` and the container's mounts, parents first.
 
-        The container's mounts take precedence.
-
-        `shm` is a host directory to use instead of a new /dev/shm.
+        The container's mounts take precedence. `shm` is a host directory to use instead of a new /dev/shm.
         """
         mounts = [
             await self._prepare_mount(point)
@@ -112,7 +110,7 @@ class MountPlan:
         except OSError as error:
             if error.errno == errno.EXDEV:
                 reason = "path concatenation escapes the base directory"
-                raise InvalidArgument(f"{reason}: {subpath!r} leads out of the {point.type}") from None
+                raise InvalidArgument(f"{reason}: {subpath!r} resolves outside the {point.type}") from None
             raise InvalidArgument(
                 f"cannot access path {subpath!r} in the {point.type}: {(error.strerror or '').lower()}"
             ) from None
@@ -120,7 +118,7 @@ class MountPlan:
             os.close(root)
         try:
             if not stat.S_ISDIR(os.fstat(fd).st_mode) and not stat.S_ISREG(os.fstat(fd).st_mode):
-                raise InvalidArgument(f"path {subpath!r} in the {point.type} is neither a folder nor a file")
+                raise InvalidArgument(f"path {subpath!r} in the {point.type} is not a directory or a regular file")
             return str(bundle_mounts.bind_mount_fd(self._container.bundle, number, fd))
         finally:
             os.close(fd)

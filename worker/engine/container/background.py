@@ -51,4 +51,4 @@ async def _run_logging_errors(name: str, work: Coroutine[Any, Any, None]) -> Non
     try:
         await work
     except (ShoalError, OSError) as error:
-        log.warning("background work failed", work=name, error=str(error))
+        log.warning("background task failed", work=name, error=str(error))

@@ -103,7 +103,6 @@ class Container:
 
     @contextmanager
     def user_restart(self) -> Iterator[None]:
-        """Mark a user restart as in progress for the duration of the block."""
         self._user_restarts += 1
         try:
             yield
@@ -133,7 +132,6 @@ class Container:
 
     @property
     def event_attributes(self) -> dict[str, str]:
-        """Return the attributes that every event about this container carries."""
         return {**self.labels, "image": self.record.image, "name": self.name}
 
     def set_state(self, **changes: Any) -> None:
@@ -162,7 +160,7 @@ class Container:
         try:
             self._store.save_state(self.id, state)
         except OSError as error:
-            log.warning("the state of a container could not be written to disk", container=self.id, error=str(error))
+            log.warning("failed to save container state", container=self.id, error=str(error))
 
     def set_record(self, **changes: Any) -> None:
         record = msgspec.structs.replace(self.record, **changes)

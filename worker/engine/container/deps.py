@@ -35,5 +35,4 @@ class ContainerDeps:
     users: UserNamespace
 
     def publish_event(self, container: Container, action: str, attributes: Mapping[str, str] | None = None) -> None:
-        """Publish a container event with the standard attributes added."""
         self.events.publish("container", action, container.id, {**container.event_attributes, **(attributes or {})})

@@ -38,10 +38,7 @@ class ContainerIndex:
         return matches[0]
 
     def get_referenced(self, ref: str) -> Container:
-        """Look up a container that a create request refers to.
-
-        Raises InvalidArgument instead of NotFound, which would make clients pull the image again.
-        """
+        """Look up a container named in a create request. Raises InvalidArgument, since NotFound would make clients pull the image."""
         try:
             return self.get(ref)
         except NotFound as error:
@@ -66,19 +63,18 @@ class ContainerIndex:
         self._with_links.pop(container.id, None)
 
     def generate_name(self) -> str:
-        """Return a random name that is not in use."""
         for attempt in range(100):
             name = random_name(attempt)
             if name not in self._ids_by_name:
                 return name
-        raise Conflict("no free container name found: give one by --name")
+        raise Conflict("failed to generate a unique container name: specify one with --name")
 
     @contextmanager
     def reserve_name(self, name: str, id: str) -> Iterator[str]:
         """Reserve `name` for `id` during a create or rename. The name is released if the block fails."""
         name = name.removeprefix("/")
         if len(name) < 2:
-            raise InvalidArgument(f"Invalid container name ({name}): at least two characters are needed")
+            raise InvalidArgument(f"Invalid container name ({name}): must be at least two characters")
         ids.check_name("container", name)
         if (owner := self._ids_by_name.get(name)) is not None:
             raise Conflict(

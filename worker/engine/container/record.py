@@ -44,10 +44,8 @@ class MountPoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Holds a container's configuration.
 
-    `image` is the reference as given, and `endpoints` are the requested settings by network name.
-
-    `files` are a task's secrets and configs, which are mounted like `mounts` but hidden from the API. The SELinux labels are ""
-    if SELinux is not in use.
+    `image` is the reference as given, and `endpoints` are the requested settings by network name. `files` are a task's secrets and
+    configs, mounted like `mounts` but hidden from the API. The SELinux labels are "" if SELinux is not in use.
     """
 
     id: str
@@ -70,7 +68,6 @@ class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def command(self) -> list[str]:
-        """Return the full argv: the entrypoint followed by the command."""
         return [*_as_list(self.config.entrypoint), *_as_list(self.config.cmd)]
 
 
@@ -86,7 +83,7 @@ class HealthResult(msgspec.Struct, frozen=True):
 class Health(msgspec.Struct, frozen=True, kw_only=True):
     """Holds a container's health. `status` is starting, healthy or unhealthy, and `log` has the last five results.
 
-    `said` is the output of the last probe before a stop was requested, since stopping makes probes fail.
+    `last_output` comes from the last probe before a stop was requested, since stopping makes probes fail.
     """
 
     status: str = "starting"

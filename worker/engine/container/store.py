@@ -106,9 +106,7 @@ class ContainerStore:
                 try:
                     record = msgspec.json.decode((directory / _RECORD_FILE).read_bytes(), type=ContainerRecord)
                 except msgspec.MsgspecError as error:
-                    log.error(
-                        "the record of a container cannot be read", file=str(directory / _RECORD_FILE), error=str(error)
-                    )
+                    log.error("failed to read container record", file=str(directory / _RECORD_FILE), error=str(error))
                 else:
                     yield record, _load_state(directory / _STATE_FILE)
 

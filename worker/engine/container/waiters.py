@@ -12,11 +12,7 @@ T = TypeVar("T")
 
 
 class RecurringEvent(Generic[T]):
-    """Notifies the waiters of a recurring event.
-
-    Call `next_occurrence()` before the event can happen, then await or cancel the future. `fire()` resolves all outstanding
-    futures.
-    """
+    """Notifies waiters of a recurring event. Call `next_occurrence()` before it can fire, then await or cancel the future."""
 
     def __init__(self) -> None:
         self._waiters: list[asyncio.Future[T]] = []
@@ -36,7 +32,6 @@ class RecurringEvent(Generic[T]):
             future.set_exception(error)
 
     def _take_waiters(self) -> list[asyncio.Future[T]]:
-        """Return the pending futures and clear the list for the next occurrence."""
         waiting, self._waiters = self._waiters, []
         return [future for future in waiting if not future.done()]
 

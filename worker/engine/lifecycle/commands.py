@@ -24,7 +24,7 @@ async def run_container_command(execs: ExecManager, container: Container, reques
         execs.claim(instance)
         output = await _read_output_tail(await execs.start(instance))
     except ShoalError as error:
-        return f"cannot run: {error.message}"
+        return f"failed to start: {error.message}"
     await instance.over.wait()
     summary = summarize_output([output.decode(errors="replace")])
     return f"exited with status {instance.exit_code}{': ' if summary else ''}{summary}" if instance.exit_code else ""
@@ -38,7 +38,6 @@ def summarize_output(texts: Iterable[str]) -> str:
 
 
 async def _read_output_tail(streams: StdioStreams) -> bytes:
-    """Read the streams to EOF and return the end of the output."""
     output = b""
     try:
         while (chunk := await streams.read()) is not None:

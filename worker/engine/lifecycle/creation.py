@@ -127,7 +127,7 @@ def _pin_image_mount(deps: ContainerDeps, point: MountPoint) -> MountPoint:
     try:
         return msgspec.structs.replace(point, source=deps.images.resolve(point.source or point.name).id)
     except NotFound as error:
-        raise InvalidArgument(f"{error.message}: pull an image before you mount it") from None
+        raise InvalidArgument(f"{error.message}: pull the image before mounting it") from None
 
 
 async def _create_resources(deps: ContainerDeps, container: Container, image: Image | None) -> None:
@@ -158,7 +158,7 @@ async def _create_subpath(directory: Path, point: MountPoint) -> None:
     try:
         await asyncio.to_thread(makedirs_beneath, directory, point.subpath)
     except OSError as error:
-        reason = f"cannot make path {point.subpath!r} in volume {point.name}: {error.strerror}"
+        reason = f"failed to create path {point.subpath!r} in volume {point.name}: {error.strerror}"
         raise InvalidArgument(reason, ("volume", point.name)) from None
 
 
@@ -170,7 +170,7 @@ async def _ensure_volume(deps: ContainerDeps, point: MountPoint) -> None:
             return
     if EXTERNAL_LABEL in point.labels:
         raise InvalidArgument(
-            f'external volume "{point.name}" not found on this node: create it here, or let the service run where it is',
+            f'external volume "{point.name}" not found on this node: create it, or constrain the service to a node that has it',
             ("volume", point.name),
         )
     labels = {**point.labels, ANONYMOUS_LABEL: ""} if point.anonymous else point.labels

@@ -31,7 +31,7 @@ EXEC_RETENTION = 300.0  # seconds for which a finished exec can be inspected
 
 @dataclass(eq=False)
 class ExecInstance:
-    """Represents one exec. `wish` is its request. `handle` is None until it starts, and `exit_code` until it exits."""
+    """Represents one exec. `handle` is None until it starts, and `exit_code` until it exits."""
 
     id: str
     container: Container
@@ -40,8 +40,8 @@ class ExecInstance:
     handle: ExecProcess | None = None
     exit_code: int | None = None
     ended_at: float = 0.0
-    begun: asyncio.Event = field(default_factory=asyncio.Event)  # set once it has started or failed to
-    over: asyncio.Event = field(default_factory=asyncio.Event)  # set once the exit code is known
+    begun: asyncio.Event = field(default_factory=asyncio.Event)
+    over: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
     def running(self) -> bool:
@@ -156,7 +156,6 @@ class ExecManager:
             instance.handle.hang_up()
 
     def publish_detach(self, instance: ExecInstance) -> None:
-        """Publish the event for a client that typed the detach keys."""
         self._publish(instance, "exec_detach")
 
     def _on_exit(self, instance: ExecInstance, code: int) -> None:

@@ -35,7 +35,9 @@ async def freeze_containers(containers: Sequence[Container]) -> AsyncIterator[No
                 await _freeze(container, group)
             yield
             if not all(group.is_fully_frozen() for group in groups):
-                raise Unavailable("a container did not stand still all the time, as it was stopped or slow: try again")
+                raise Unavailable(
+                    "a container did not stay paused because it was stopped or the operation took too long: try again"
+                )
         finally:
             for container in containers:
                 thaw_container(container)
@@ -49,7 +51,7 @@ async def _freeze(container: Container, group: Cgroup) -> None:
         try:
             group.freeze()  # repeated, because cgroup v1 misses processes forked while freezing
         except OSError:
-            raise Unavailable(f"container {container.name} ended just now: try again") from None
+            raise Unavailable(f"container {container.name} exited while being paused: try again") from None
         await asyncio.sleep(_FREEZE_POLL_INTERVAL)
 
 

@@ -53,15 +53,11 @@ async def watch_health(deps: ContainerDeps, container: Container) -> None:
 
 
 def _uptime(state: ContainerState) -> float:
-    """Return the seconds since the container started."""
     return max(0.0, (datetime.now(UTC) - state.started_at).total_seconds()) if state.started_at else 0.0
 
 
 def next_probe_delay(health: Health | None, check: HealthConfig, passed: float) -> float:
-    """Return the seconds until the next probe, `passed` seconds after the start.
-
-    A long start interval is cut short one regular interval after the start period ends.
-    """
+    """Return the seconds until the next probe. A long start interval is cut short one interval after the start period ends."""
     interval, remaining = healthcheck_seconds(check, "interval"), healthcheck_seconds(check, "start_period") - passed
     if remaining > 0 and health is not None and health.status == "starting":
         return min(healthcheck_seconds(check, "start_interval"), remaining + interval)

@@ -66,7 +66,7 @@ async def check_log_server(container: Container) -> None:
     try:
         await driver.open()
     except OSError as error:
-        reason = f"{error}" or "no answer"
+        reason = f"{error}" or "no response"
         raise Unavailable(f"failed to initialize logging driver {container.host.log_config.type}: {reason}") from None
     finally:
         driver.close()
@@ -115,7 +115,7 @@ async def flush_logs(container: Container) -> None:
         async with asyncio.timeout(_FLUSH_TIMEOUT), container.log_forward_lock:
             pass
     except TimeoutError:
-        log.warning("not all lines of a removed container reached its log server", container=container.id)
+        log.warning("timed out forwarding logs of removed container", container=container.id)
     container.log_forward_abandoned.set()
 
 
@@ -140,7 +140,7 @@ class _RetryingDriver:
             except OSError as error:
                 self.close()
                 if backoff.delay == _RECONNECT_BACKOFF[0]:
-                    log.warning("a log server cannot be reached", container=self._container.id, error=str(error))
+                    log.warning("log server is unreachable", container=self._container.id, error=str(error))
                 if await wait_event(backoff.next_delay(), self._container.log_forward_abandoned):
                     return False
 

@@ -38,7 +38,7 @@ def _check_can_connect(container: Container, network: str, settings: EndpointSet
         raise InvalidArgument(_SHARED_NETWORK_ERROR, ("container", container.id))
     if network in ("host", "none") or "none" in endpoints:
         raise Forbidden(
-            "container cannot be connected to multiple networks with one of the networks in private (none) mode or the host's"
+            "container cannot be connected to multiple networks with one of the networks in private (none) mode or host mode"
         )
     check_endpoint(settings)
 

@@ -74,7 +74,7 @@ async def _remove_incomplete(deps: ContainerDeps, incomplete: IncompleteContaine
             await deps.images.release(root)
         deps.disk.remove(id)
     except (ShoalError, OSError) as error:
-        log.warning("the rest of a container cannot be removed", container=id, error=str(error))
+        log.warning("failed to clean up incomplete container", container=id, error=str(error))
 
 
 async def _reconcile(deps: ContainerDeps, container: Container, run: int | ExitStatus | None) -> None:
@@ -100,7 +100,7 @@ async def _reconcile_stopped(deps: ContainerDeps, container: Container) -> None:
     """Clean up an interrupted start or exit of a stopped container, then apply its restart policy and `--rm`."""
     await clean_up_run(deps, container.id, container.record)
     if log_forwarding.should_forward_logs(container):
-        deps.background.spawn(f"log of {container.name}", log_forwarding.forward_logs(deps, container))
+        deps.background.spawn(f"forward logs of {container.name}", log_forwarding.forward_logs(deps, container))
     if container.running:  # the host rebooted, or a full disk kept the exit from being saved
         container.set_state(status="exited", pid=0, exit_code=_UNKNOWN_EXIT_CODE, finished_at=datetime.now(UTC))
         deps.publish_event(container, "die", {"exitCode": str(_UNKNOWN_EXIT_CODE)})
@@ -111,6 +111,6 @@ async def _reconcile_stopped(deps: ContainerDeps, container: Container) -> None:
         return
     if should_restart(container, container.state.exit_code):
         container.set_state(status="restarting")
-        deps.background.spawn(f"restart of {container.name}", restart_later(deps, container, container.backoff.delay))
+        deps.background.spawn(f"restart {container.name}", restart_later(deps, container, container.backoff.delay))
     elif container.host.auto_remove:
-        deps.background.spawn(f"removal of {container.name}", auto_remove_container(deps, container))
+        deps.background.spawn(f"remove {container.name}", auto_remove_container(deps, container))

@@ -43,7 +43,6 @@ async def remove(deps: ContainerDeps, container: Container, *, force: bool = Fal
 
 
 async def auto_remove_container(deps: ContainerDeps, container: Container) -> None:
-    """Remove a container and its anonymous volumes, as `--rm` requires."""
     if not container.removing:
         await remove(deps, container, volumes=True)
 

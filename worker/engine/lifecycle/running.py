@@ -47,7 +47,6 @@ async def start(deps: ContainerDeps, container: Container) -> bool:
 async def restart(
     deps: ContainerDeps, container: Container, timeout: int | None, signal: str, stop_hook: StopHook
 ) -> None:
-    """Stop the container, as `stopping.stop` does, and start it again."""
     _check_not_finished(container)
     try:
         with container.user_restart():
@@ -80,9 +79,10 @@ def _check_startable(container: Container) -> None:
 
 def _check_not_finished(container: Container) -> None:
     if container.is_finished:
-        service = container.labels.get(SERVICE_NAME_LABEL, "its service")
+        service = container.labels.get(SERVICE_NAME_LABEL, "SERVICE")
         raise Conflict(
-            f"the task of {container.name} has ended and cannot run again: `shoal start {service}` makes a new one where none follows",
+            f"cannot start container {container.name}: its task has finished; if it is not replaced automatically, "
+            f"run `shoal start {service}`",
             ("container", container.id),
         )
 
@@ -111,7 +111,6 @@ async def _start_run(deps: ContainerDeps, container: Container, *, restart_count
 
 
 async def _roll_back_start(deps: ContainerDeps, container: Container, error: BaseException) -> None:
-    """Release the resources of a failed start and record the error."""
     try:
         await clean_up_run(deps, container.id, container.record)
     finally:
@@ -124,13 +123,12 @@ async def _roll_back_start(deps: ContainerDeps, container: Container, error: Bas
 
 
 def watch_run(deps: ContainerDeps, container: Container) -> None:
-    """Spawn the background tasks of a run: the exit watcher, log forwarding and health checks."""
     container.active = True
-    deps.background.spawn(f"end of {container.name}", _watch_exit(deps, container))
+    deps.background.spawn(f"wait for exit of {container.name}", _watch_exit(deps, container))
     if log_forwarding.should_forward_logs(container):
-        deps.background.spawn(f"log of {container.name}", log_forwarding.forward_logs(deps, container))
+        deps.background.spawn(f"forward logs of {container.name}", log_forwarding.forward_logs(deps, container))
     if container.state.health is not None:
-        deps.background.spawn(f"health of {container.name}", watch_health(deps, container))
+        deps.background.spawn(f"check health of {container.name}", watch_health(deps, container))
 
 
 async def _watch_exit(deps: ContainerDeps, container: Container) -> None:

@@ -24,10 +24,7 @@ log = structlog.get_logger()
 
 
 async def stop(deps: ContainerDeps, container: Container, timeout: int | None = None, signal: str = "") -> bool:
-    """Stop a container. Return False if it was not running.
-
-    `timeout` is in seconds: negative waits forever, and None uses the container's setting.
-    """
+    """Stop a container, or return False if not running. `timeout` is in seconds: negative waits forever, None uses its setting."""
     signum = parse_signal(signal) if signal else stop_signal(container)
     if container.restarting and await _cancel_restart(container):
         return True
@@ -106,7 +103,6 @@ def stop_grace_period(container: Container) -> int:
 
 
 async def pause(deps: ContainerDeps, container: Container) -> None:
-    """Pause a container. Raises Conflict if it is not running or is already paused."""
     async with container.lock:
         if container.restarting:
             raise Conflict(f"Container {container.id} is restarting, wait until the container is running")
@@ -120,7 +116,6 @@ async def pause(deps: ContainerDeps, container: Container) -> None:
 
 
 async def unpause(deps: ContainerDeps, container: Container) -> None:
-    """Unpause a container. Raises Conflict if it is not paused."""
     async with container.lock:
         if not container.paused:
             raise Conflict(f"Container {container.id} is not paused")
@@ -147,7 +142,7 @@ async def stop_all_for_shutdown(deps: ContainerDeps) -> None:
     does not record the exits.
     """
     running = [container for container in deps.index if container.running and container.state.pid]
-    log.info("the machine goes down: containers are stopped", count=len(running))
+    log.info("host is shutting down, stopping containers", count=len(running))
     await asyncio.gather(*(_stop_for_shutdown(deps, container) for container in running))
 
 

@@ -65,7 +65,7 @@ async def update(deps: ContainerDeps, container: Container, request: UpdateReque
                 container.id, oci_resources(_with_device_resets(container.host, completed), changing=True)
             )
             if "ulimits" in changes:
-                warnings.append("Ulimits count from the container's next start")
+                warnings.append("Ulimit changes take effect the next time the container starts")
         container.set_record(host=completed)
     deps.publish_event(container, "update")
     return warnings

@@ -27,9 +27,11 @@ def check_device_requests(requests: Iterable[DeviceRequest]) -> None:
         if request.driver == "cdi":
             for name in request.device_ids or ():
                 if not _is_qualified(name):
-                    raise InvalidArgument(f"invalid CDI device {name!r}: it looks like vendor.com/class=name")
+                    raise InvalidArgument(f"invalid CDI device {name!r}: expected vendor.com/class=name")
         elif request.driver not in ("", *_GPU_KINDS) or not any("gpu" in group for group in request.capabilities or ()):
-            raise Unsupported(f"{_no_driver_message(request)}: known are cdi, and GPUs of {' and '.join(_GPU_KINDS)}")
+            raise Unsupported(
+                f"{_no_driver_message(request)}: supported drivers are cdi and, for GPUs, {' and '.join(_GPU_KINDS)}"
+            )
 
 
 def _is_qualified(name: str) -> bool:
@@ -48,13 +50,13 @@ def inject_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], spec
         return
     cdi = discover_cdi_devices(spec_dirs)
     for note in cdi.notes:
-        log.warning("a CDI file does not count as it is", reason=note)
+        log.warning("problem with CDI spec file", reason=note)
     applied: list[ContainerEdits] = []
     for name in dict.fromkeys(
         name for request in requests for name in _requested_device_names(request, cdi.devices, spec_dirs)
     ):
         if name not in cdi.devices:
-            reason = "; ".join([f"no valid file in {', '.join(spec_dirs)} has it", *cdi.notes])
+            reason = "; ".join([f"not defined by any valid spec file in {', '.join(spec_dirs)}", *cdi.notes])
             raise InvalidArgument(f"CDI device injection failed: unresolvable CDI devices {name}: {reason}")
         for edits in cdi.devices[name]:
             if not any(edits is other for other in applied):
@@ -71,7 +73,9 @@ def _requested_device_names(
     kinds = [_GPU_KINDS[request.driver]] if request.driver else list(_GPU_KINDS.values())
     kind = next((kind for kind in kinds if any(name.startswith(f"{kind}=") for name in available)), None)
     if kind is None:
-        raise InvalidArgument(f"{_no_driver_message(request)}: no CDI file in {', '.join(spec_dirs)} describes a GPU")
+        raise InvalidArgument(
+            f"{_no_driver_message(request)}: no CDI spec file in {', '.join(spec_dirs)} defines a GPU"
+        )
     ids = request.device_ids or (["all"] if request.count == -1 else map(str, range(request.count)))
     yield from (name if _is_qualified(name) else f"{kind}={name}" for name in ids)
 

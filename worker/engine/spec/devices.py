@@ -29,7 +29,6 @@ _SKIPPED_DEV_DIRS = (
 
 
 def check_devices(host: HostConfig) -> None:
-    """Validate device mappings and cgroup rules. Raises InvalidArgument."""
     for rule in host.device_cgroup_rules:
         if not _RULE_PATTERN.fullmatch(rule):
             raise InvalidArgument(f"invalid device cgroup rule format: '{rule}'")

@@ -12,7 +12,6 @@ _DEFAULT_DURATIONS = {"interval": 30.0, "timeout": 30.0, "start_period": 0.0, "s
 
 
 def validate_healthcheck(health: HealthConfig | None) -> None:
-    """Validate a health check. Raises InvalidArgument."""
     if health is None:
         return
     kind = health.test[:1]
@@ -30,7 +29,7 @@ def health_warnings(health: HealthConfig | None) -> list[str]:
     """Return a warning if the check's type is unknown. As in Docker, such a check is ignored."""
     if health is None or not health.test or health.test[0] in ("NONE", *_TEST_TYPES):
         return []
-    return [f"Unknown healthcheck type {health.test[0]!r} (expected 'CMD'): the container's health is not checked"]
+    return [f"Unknown healthcheck type {health.test[0]!r} (expected 'CMD'): the health check is disabled"]
 
 
 def is_healthcheck_enabled(health: HealthConfig | None) -> bool:

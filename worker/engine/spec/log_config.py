@@ -1,7 +1,7 @@
-"""Validates log drivers and their options. worker/runtime writes, rotates and reads the files, and worker/runtime/logdrivers
-forwards lines.
+"""Validates log drivers and their options.
 
-With any driver except none, the node keeps a local log, which `docker logs` reads.
+With any driver except none, the node keeps a local log, which `docker logs` reads. worker/runtime writes, rotates and reads the files,
+and worker/runtime/logdrivers forwards lines.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def complete_log_config(requested: LogConfig, settings: Settings) -> LogConfig:
 def _check_option(name: str, value: str) -> None:
     if _CONTROL_CHARS.search(value):
         raise InvalidArgument(
-            f"invalid log opt {name}={value!r}: it may not have line breaks and other control characters"
+            f"invalid log opt {name}={value!r}: must not contain line breaks or other control characters"
         )
     name = name.removeprefix("cache-")
     if name == "max-size" and value != "-1":
@@ -108,7 +108,6 @@ def log_limits(config: LogConfig) -> LogLimits:
 
 
 def is_log_readable(config: LogConfig) -> bool:
-    """Return whether `docker logs` can read the log."""
     return config.type != "none" and not bool_option(config.config, "cache-disabled")
 
 
@@ -132,7 +131,7 @@ def _check_tag(text: str) -> None:
 def _parse_size(text: str) -> int:
     match = _SIZE_PATTERN.fullmatch(text.strip())
     if match is None or int(match[1]) == 0:
-        raise InvalidArgument(f"invalid log size {text!r}: it looks like 10m")
+        raise InvalidArgument(f"invalid log size {text!r}: expected a positive size such as 10m")
     return int(match[1]) << _UNIT_SHIFTS[(match[2] or "").lower()]
 
 
@@ -154,7 +153,6 @@ def _select_attributes(container: Container, option: str, values: dict[str, str]
 
 
 def log_tag(container: Container, default: str = "") -> str:
-    """Return the container's expanded `tag` log option."""
     record = container.record
     fields = {
         "ID": record.id[:12],

@@ -39,7 +39,6 @@ def merge_image_config(user: ContainerConfig, image: ContainerConfig) -> Contain
 
 
 def _merge_image_env(user: list[str], image: list[str]) -> list[str]:
-    """Return the user's variables, followed by the image's variables that the user did not set."""
     user_names = {text.partition("=")[0] for text in user}
     return [*user, *(text for text in image if text.partition("=")[0] not in user_names)]
 
@@ -54,7 +53,6 @@ def _merge_healthcheck(user: HealthConfig | None, image: HealthConfig | None) ->
 
 
 def merge_env(base: list[str], overrides: list[str]) -> list[str]:
-    """Merge two NAME=VALUE lists. `overrides` takes precedence."""
     return [f"{name}={value}" for name, value in dict(text.split("=", 1) for text in (*base, *overrides)).items()]
 
 

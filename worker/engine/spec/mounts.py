@@ -121,7 +121,7 @@ def _parse_bind(text: str) -> MountPoint:
     if source.startswith("/"):
         return _host_bind(source, destination, mode, options)
     if _propagation(options):
-        raise InvalidArgument(f"invalid volume specification: '{text}': a volume takes no propagation mode")
+        raise InvalidArgument(f"invalid volume specification: '{text}': propagation modes apply only to bind mounts")
     return MountPoint(
         type="volume",
         name=_check_volume_name(source),
@@ -205,13 +205,12 @@ def _invalid_mount_error(mount: Mount, reason: str) -> InvalidArgument:
 
 
 def missing_source_message(source: str) -> str:
-    """Return the error message for a bind source that does not exist."""
     message = f"bind source path does not exist: {source}"
     if source not in _DOCKER_SOCKET_PATHS:
         return message
     return (
-        f"{message}. Shoal's socket is another one: mount /run/shoal/shoal.sock at this path in the container, or start the daemon with "
-        f"--hosts unix:///run/shoal/shoal.sock --hosts unix://{source}"
+        f"{message}. Shoal listens on a different socket: use /run/shoal/shoal.sock as the mount source, or start "
+        f"the daemon with --hosts unix:///run/shoal/shoal.sock --hosts unix://{source}"
     )
 
 
@@ -246,7 +245,7 @@ def _recursive_read_only(mount: Mount) -> str:
         return ""
     if options.read_only_force_recursive and (not mount.read_only or options.read_only_non_recursive):
         raise _invalid_mount_error(
-            mount, "ReadOnlyForceRecursive needs a read-only mount and excludes ReadOnlyNonRecursive"
+            mount, "ReadOnlyForceRecursive requires a read-only mount and conflicts with ReadOnlyNonRecursive"
         )
     return "force" if options.read_only_force_recursive else "off" if options.read_only_non_recursive else ""
 

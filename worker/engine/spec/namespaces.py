@@ -12,7 +12,7 @@ from worker.engine.container.index import ContainerIndex
 from worker.runtime.cgroups import cgroup_hierarchies
 
 _CONTAINER_MODE_PREFIX = "container:"
-_USERNS_HINT = "with --userns host it has the machine's users"
+_USERNS_HINT = "pass --userns host to run the container in the host user namespace"
 _IPC_SYSCTLS = (
     "kernel.msgmax", "kernel.msgmnb", "kernel.msgmni", "kernel.sem", "kernel.shmall", "kernel.shmmax", "kernel.shmmni",
     "kernel.shm_rmid_forced",
@@ -47,7 +47,7 @@ def check_namespace_modes(config: ContainerConfig, host: HostConfig) -> None:
         raise InvalidArgument("conflicting options: hostname and the UTS mode")
     network = host.network_mode
     if joined_container_ref(network) == "" and network.startswith(_CONTAINER_MODE_PREFIX):
-        raise InvalidArgument("invalid container network mode: a container's name or id is missing")
+        raise InvalidArgument("invalid container network mode: missing container name or ID")
     if network == "host" or joined_container_ref(network):
         _check_shared_network(config, host)
 
@@ -78,7 +78,9 @@ def _check_shared_network(config: ContainerConfig, host: HostConfig) -> None:
     if config.hostname:
         raise InvalidArgument("conflicting options: hostname and the network mode")
     if host.dns or host.extra_hosts:
-        raise InvalidArgument("conflicting options: dns or add-host and the network mode: the other container decides")
+        raise InvalidArgument(
+            "conflicting options: dns or add-host and the network mode: set them on the container whose network is shared"
+        )
     if host.port_bindings or host.publish_all_ports or config.exposed_ports:
         raise InvalidArgument("conflicting options: port publishing and the container type network mode")
 
@@ -104,10 +106,9 @@ def _join_path(index: ContainerIndex, kind: str, ref: str) -> dict[str, str]:
 
 
 def get_namespace_donor(index: ContainerIndex, ref: str, kind: str) -> Container:
-    """Return the running container whose `kind` namespace is to be joined.
+    """Return the running container whose `kind` namespace is to be joined. Raises NotFound.
 
-    Raises NotFound. If it is not running, raises Conflict for the network namespace and ShoalError for the others, as Docker
-    does.
+    As in Docker, a stopped container raises Conflict for the network namespace and ShoalError for the others.
     """
     donor = index.get(ref)
     if not donor.running:
@@ -141,12 +142,10 @@ def check_sysctls(host: HostConfig) -> None:
             _check_not_shared(name, "UTS", host.uts_mode)
         else:
             raise InvalidArgument(
-                f"sysctl '{name}' is not allowed: it is not namespaced, so it would change the whole machine"
+                f"sysctl '{name}' is not allowed: it is not namespaced and would affect the whole host"
             )
 
 
 def _check_not_shared(name: str, kind: str, mode: str) -> None:
     if mode == "host" or joined_container_ref(mode):
-        raise InvalidArgument(
-            f"sysctl '{name}' is not allowed in the {kind} namespace of {mode}: it is not the container's own"
-        )
+        raise InvalidArgument(f"sysctl '{name}' is not allowed: the {kind} namespace is shared with {mode}")

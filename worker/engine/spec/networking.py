@@ -13,7 +13,6 @@ from worker.network.base import Attachment, ExtraHost, Networks, Sandbox, Sandbo
 
 
 def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], users: str = "") -> SandboxSpec:
-    """Return the spec to pass to `networks.open()`."""
     config, host = container.config, container.host
     return SandboxSpec(
         container_id=container.id,
@@ -46,7 +45,9 @@ async def open_sandbox(
         donor = get_namespace_donor(index, next_ref, "network")
     sandbox = networks.sandbox(donor.id)
     if sandbox is None:
-        raise Conflict(f"container {ref} has no network to be shared", ("container", donor.id))
+        raise Conflict(
+            f"cannot join the network of container {ref}: it has no network sandbox", ("container", donor.id)
+        )
     return sandbox
 
 
@@ -64,7 +65,6 @@ def canonical_network_name(name: str, networks: Networks) -> str:
 
 
 def sandbox_file_mounts(sandbox: Sandbox) -> list[dict[str, Any]]:
-    """Return the bind mounts for /etc/resolv.conf, /etc/hostname and /etc/hosts."""
     files = (
         ("/etc/resolv.conf", sandbox.resolv_conf),
         ("/etc/hostname", sandbox.hostname),

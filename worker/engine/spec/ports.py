@@ -17,13 +17,13 @@ def parse_port(text: str) -> tuple[int, str]:
     number, _, protocol = text.partition("/")
     protocol = protocol.lower() or "tcp"
     if protocol not in _PROTOCOLS:
-        raise InvalidArgument(f"invalid port specification: {text!r}: known protocols are {', '.join(_PROTOCOLS)}")
+        raise InvalidArgument(f"invalid port specification: {text!r}: protocol must be one of {', '.join(_PROTOCOLS)}")
     return _parse_port_number(number, text, least=1), protocol
 
 
 def _parse_port_number(number: str, text: str, *, least: int) -> int:
     if not (number.isascii() and number.isdecimal()) or not least <= int(number) <= 65_535:
-        raise InvalidArgument(f"invalid port specification: {text!r}: a port is a number from {least} to 65535")
+        raise InvalidArgument(f"invalid port specification: {text!r}: port must be a number between {least} and 65535")
     return int(number)
 
 
@@ -36,7 +36,7 @@ def exposed_ports(config: ContainerConfig) -> list[tuple[int, str]]:
         low, kind = parse_port(f"{first}/{protocol}" if protocol else first)
         high = parse_port(last)[0] if last else low
         if high < low:
-            raise InvalidArgument(f"invalid port specification: {text!r}: the range ends before it begins")
+            raise InvalidArgument(f"invalid port specification: {text!r}: the end of the range is lower than the start")
         ports += [(number, kind) for number in range(low, high + 1)]
     return ports
 
@@ -64,7 +64,7 @@ def _parse_binding(number: int, protocol: str, binding: PortBinding) -> Iterator
         try:
             ipaddress.ip_address(binding.host_ip)
         except ValueError:
-            raise InvalidArgument(f"invalid host address {binding.host_ip!r} of published port {number}") from None
+            raise InvalidArgument(f"invalid host address {binding.host_ip!r} for published port {number}") from None
     first, dash, last = binding.host_port.partition("-")
     low = _parse_port_number(first, binding.host_port, least=1 if dash else 0) if binding.host_port else 0
     high = _parse_port_number(last, binding.host_port, least=low) if dash else 0

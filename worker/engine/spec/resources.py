@@ -39,8 +39,6 @@ def complete_resources(resources: Resources) -> tuple[Resources, list[str]]:
     _check_cpu(resources)
     _check_blkio(resources)
     changes = _memory_changes(resources, warnings) | _block_io_changes(resources, warnings)
-    if resources.memory_swappiness == -1:
-        changes["memory_swappiness"] = None
     _check_realtime(resources)
     if resources.ulimits:
         changes["ulimits"] = clamp_ulimits(resources.ulimits, warnings)
@@ -50,12 +48,12 @@ def complete_resources(resources: Resources) -> tuple[Resources, list[str]]:
 def _check_supported(resources: Resources) -> None:
     for field in _WINDOWS_ONLY_FIELDS:
         if getattr(resources, field):
-            raise Unsupported(f"invalid option: {field.replace('_', ' ')} is for Windows only")
+            raise Unsupported(f"invalid option: {field.replace('_', ' ')} is only supported on Windows")
     if resources.kernel_memory or resources.kernel_memory_tcp:
-        raise Unsupported("kernel memory limits are not supported: current kernels do not have them")
+        raise Unsupported("kernel memory limits are not supported: they have been removed from current kernels")
     device_requests.check_device_requests(resources.device_requests)
     if resources.cgroup_parent:
-        raise Unsupported("a cgroup parent per container is not supported: use the daemon's --cgroup-parent")
+        raise Unsupported("setting a cgroup parent per container is not supported: use the daemon's --cgroup-parent")
 
 
 def _check_memory(resources: Resources) -> None:
@@ -67,7 +65,7 @@ def _check_memory(resources: Resources) -> None:
     if memory == 0 and swap > 0:
         raise InvalidArgument("You should always set the Memory limit when using Memoryswap limit, see usage")
     if swap < -1:
-        raise InvalidArgument(f"invalid memory swap {swap}: use bytes, or -1 for unlimited")
+        raise InvalidArgument(f"invalid memory swap {swap}: must be a size in bytes, or -1 for unlimited")
     if reservation < 0 or (reservation and reservation < _MIN_MEMORY):
         raise InvalidArgument("Minimum memory reservation allowed is 6MB")
     if 0 < memory < reservation:
@@ -92,7 +90,9 @@ def _check_cpu(resources: Resources) -> None:
     if resources.cpu_shares < 0:
         raise InvalidArgument(f"invalid CPU shares ({resources.cpu_shares}): value must be a positive integer")
     if resources.cpu_shares > _MAX_CPU_SHARES:
-        raise InvalidArgument(f"invalid CPU shares ({resources.cpu_shares}): the value is from 2 to {_MAX_CPU_SHARES}")
+        raise InvalidArgument(
+            f"invalid CPU shares ({resources.cpu_shares}): value must be between 2 and {_MAX_CPU_SHARES}"
+        )
     if resources.cpu_period and not 1000 <= resources.cpu_period <= 1_000_000:
         raise InvalidArgument("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
     if 0 < resources.cpu_quota < 1000 or resources.cpu_quota < -1:
@@ -141,7 +141,7 @@ def _check_blkio(resources: Resources) -> None:
         *resources.blkio_device_write_iops,
     )
     if any(device.rate < 0 for device in throttled):
-        raise InvalidArgument("invalid blkio rate: it cannot be negative")
+        raise InvalidArgument("invalid blkio rate: must not be negative")
     _check_block_devices(device.path for device in throttled)
     _check_block_devices(device.path for device in resources.blkio_weight_device)
 
@@ -149,7 +149,7 @@ def _check_blkio(resources: Resources) -> None:
 def _check_block_devices(paths: Iterable[str]) -> None:
     for path in paths:
         if not Path(path).is_block_device():
-            raise InvalidArgument(f"{path} is not a block device of this machine", ("device", path))
+            raise InvalidArgument(f"{path} is not a block device on this host", ("device", path))
 
 
 def _memory_changes(resources: Resources, warnings: list[str]) -> dict[str, object]:
@@ -202,7 +202,9 @@ def _block_io_changes(resources: Resources, warnings: list[str]) -> dict[str, ob
     for field, (v1_file, v2_file, feature) in _BLOCK_IO_FILES.items():
         value = getattr(resources, field)
         if value and not _has_cgroup_file("blkio", v1_file, v2_file):
-            warnings.append(f"Your kernel does not support {feature} or the cgroup is not mounted. It is discarded.")
+            warnings.append(
+                f"Your kernel does not support {feature} or the cgroup is not mounted. {feature} discarded."
+            )
             changes[field] = type(value)()
     return changes
 

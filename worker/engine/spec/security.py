@@ -77,7 +77,8 @@ def _parse_label(option: str, value: str) -> dict[str, str]:
     field, _, label = value.partition(":")
     if value != "disable" and (field not in selinux.LABEL_FIELDS or not label):
         raise InvalidArgument(
-            f'invalid --security-opt "{option}": use label=disable, or label=WORD:VALUE with one of {", ".join(selinux.LABEL_FIELDS)}'
+            f'invalid --security-opt "{option}": use label=disable or label=KEY:VALUE, where KEY is one of '
+            f"{', '.join(selinux.LABEL_FIELDS)}"
         )
     return {field: label}
 
@@ -85,7 +86,7 @@ def _parse_label(option: str, value: str) -> dict[str, str]:
 def _parse_writable_cgroups(host: HostConfig, option: str, value: str) -> bool:
     writable = _parse_bool(option, value)
     if writable and not (has_private_cgroupns(host) and cgroup_hierarchies().version == 2):
-        raise Unsupported("writable-cgroups needs cgroup version 2 and a cgroup namespace of the container's own")
+        raise Unsupported("writable-cgroups requires cgroup v2 and a private cgroup namespace")
     return writable
 
 
@@ -96,7 +97,6 @@ def _parse_seccomp(value: str) -> dict[str, Any] | Literal["unconfined"] | None:
 
 
 def default_apparmor(host: HostConfig) -> str:
-    """Return the AppArmor profile for a container that does not request one."""
     if not apparmor.is_supported():
         return ""
     return apparmor.UNCONFINED if host.privileged else apparmor.DEFAULT_PROFILE
@@ -105,7 +105,7 @@ def default_apparmor(host: HostConfig) -> str:
 def _parse_apparmor(value: str) -> str:
     if value != apparmor.UNCONFINED and not apparmor.is_supported():
         raise Unsupported(
-            f"apparmor profile {value!r} cannot be used: this kernel has AppArmor switched off, or the package apparmor is missing"
+            f"cannot use AppArmor profile {value!r}: AppArmor is disabled in the kernel, or the apparmor package is not installed"
         )
     return value if apparmor.is_supported() else ""
 
@@ -138,7 +138,9 @@ def choose_selinux_labels(host: HostConfig, deps: ContainerDeps) -> SelinuxLabel
     options = parse_security(host).labels
     if not selinux.is_enabled(deps.settings):
         if options.keys() - {"disable"}:
-            raise Unsupported("SELinux labels need a machine with SELinux, and shoald with --selinux-enabled")
+            raise Unsupported(
+                "SELinux labels require a host with SELinux enabled and shoald started with --selinux-enabled"
+            )
         return SelinuxLabels()
     if host.privileged or "host" in (host.pid_mode, host.ipc_mode):
         options = {"disable": ""}

@@ -36,9 +36,7 @@ def _clamp(limit: Ulimit, warnings: list[str]) -> Ulimit:
     if ceiling == -1 or _may_raise() or (hard != -1 and hard <= ceiling):
         return limit
     clamped = Ulimit(name=limit.name, soft=ceiling if soft == -1 else min(soft, ceiling), hard=ceiling)
-    warnings.append(
-        f"ulimit {limit.name}={soft}:{hard} is above what this machine allows: {clamped.soft}:{ceiling} is used"
-    )
+    warnings.append(f"ulimit {limit.name}={soft}:{hard} exceeds the host limit: using {clamped.soft}:{ceiling} instead")
     return clamped
 
 
@@ -69,7 +67,7 @@ def _is_below_runtime_minimum(limit: Ulimit) -> bool:
 
 
 def apply_low_nofile_limit(pid: int, limits: Iterable[Ulimit]) -> None:
-    """Set a nofile limit that the runtime could not have worked under on the process it created."""
+    """Apply a nofile limit that was too low for the runtime itself to the process that it created."""
     for limit in filter(_is_below_runtime_minimum, limits):
         with suppress(ProcessLookupError):
             resource.prlimit(pid, resource.RLIMIT_NOFILE, (limit.soft, limit.hard))

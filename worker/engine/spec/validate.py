@@ -57,9 +57,11 @@ def _check_config(config: ContainerConfig) -> None:
     if not config.entrypoint and not config.cmd:
         raise InvalidArgument("no command specified")
     if config.on_build:
-        raise Unsupported("OnBuild is an image's field: leave it out")
+        raise Unsupported("OnBuild is only supported for images: remove it from the container config")
     if config.hostname and not _HOSTNAME_PATTERN.fullmatch(config.hostname):
-        raise InvalidArgument(f"invalid hostname: {config.hostname!r}: at most 63 of a-z, 0-9, '-' and '.'")
+        raise InvalidArgument(
+            f"invalid hostname: {config.hostname!r}: must be at most 63 letters, digits, '-', '_' or '.'"
+        )
     if config.working_dir and not config.working_dir.startswith("/"):
         raise InvalidArgument(
             f"the working directory '{config.working_dir}' is invalid, it needs to be an absolute path"
@@ -75,7 +77,7 @@ def _reject_nul(value: object) -> None:
     """Reject NUL characters anywhere in `value`, because the kernel would silently truncate the string there."""
     if isinstance(value, str):
         if "\0" in value:
-            raise InvalidArgument(f"invalid text {value!r}: a NUL character cannot be part of it")
+            raise InvalidArgument(f"invalid value {value!r}: must not contain a NUL character")
     elif isinstance(value, dict):
         _reject_nul((*value, *value.values()))
     elif isinstance(value, list | tuple):
@@ -132,12 +134,12 @@ def _check_supported(host: HostConfig, settings: Settings) -> None:
         raise InvalidArgument("invalid Annotations: the empty string is not permitted as an annotation key")
     check_isolation(host.isolation)
     if host.storage_opt:
-        raise Unsupported("--storage-opt is not supported: the overlay storage has no size limit per container")
+        raise Unsupported("--storage-opt is not supported: the overlay storage driver has no per-container size limit")
     if host.runtime and not has_runtime(settings, host.runtime):
         runtimes = ", ".join(available_runtimes(settings))
-        raise InvalidArgument(f"unknown or invalid runtime name: {host.runtime}: this node has {runtimes}")
+        raise InvalidArgument(f"unknown or invalid runtime name: {host.runtime}: available runtimes are {runtimes}")
     if host.cgroup:
-        raise Unsupported("HostConfig.Cgroup is not supported: leave it out")
+        raise Unsupported("HostConfig.Cgroup is not supported")
 
 
 def check_restart_policy(policy: RestartPolicy, *, auto_remove: bool) -> None:
@@ -175,7 +177,7 @@ def requested_endpoints(
     if host.network_mode == "host" or joined_container_ref(host.network_mode):
         if any(name not in ("host", host.network_mode) for name in endpoints):
             raise InvalidArgument(
-                "conflicting options: a container with the host's or another's network joins no other network"
+                "conflicting options: a container that shares the network of the host or another container cannot join other networks"
             )
         return {"host": endpoints.get("host", EndpointSettings())} if host.network_mode == "host" else {}
     for settings in endpoints.values():

@@ -139,7 +139,7 @@ def _parse_int_filter(name: str, text: str) -> int:
     try:
         return int(text)
     except ValueError:
-        raise InvalidArgument(f"invalid filter '{name}={text}': a number is needed") from None
+        raise InvalidArgument(f"invalid filter '{name}={text}': must be an integer") from None
 
 
 def _port_set(name: str, filters: Filters) -> set[tuple[int, str]]:

@@ -34,7 +34,6 @@ def parse_challenges(headers: Sequence[str]) -> list[AuthChallenge]:
 
 
 def choose_challenge(challenges: Sequence[AuthChallenge]) -> AuthChallenge | None:
-    """Return the Bearer challenge if there is one, otherwise the Basic challenge, otherwise None."""
     for scheme in ("bearer", "basic"):
         for challenge in challenges:
             if challenge.scheme == scheme and (scheme == "basic" or "realm" in challenge.fields):

@@ -13,7 +13,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY, VIEW
 from common.net.local_addresses import is_local_address
 
-_task_confined: ContextVar[bool] = ContextVar("wanted", default=False)
+_task_confined: ContextVar[bool] = ContextVar("task_confined", default=False)
 
 
 class LocalAddressError(OSError):
@@ -40,6 +40,7 @@ def external_socket_factory(address: tuple[Any, ...]) -> socket.socket:
     family, kind, protocol, _, sockaddr = address
     if is_local_address(str(sockaddr[0])):
         raise LocalAddressError(
-            errno.EACCES, "is this node itself, whose registries only admins name, by its setting insecure-registries"
+            errno.EACCES,
+            "is an address of this node: only admins are allowed to use it, unless it is listed in insecure-registries",
         )
     return socket.socket(family, kind, protocol)

@@ -71,7 +71,6 @@ def encode_auth_header(credentials: Credentials) -> str:
 
 
 def _expand_auth(credentials: Credentials) -> Credentials:
-    """Fill in the username and password from `auth` if only that field is set."""
     if credentials.username or not credentials.auth:
         return credentials
     try:

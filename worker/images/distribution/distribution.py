@@ -60,7 +60,6 @@ class Distribution:
     async def pull_quietly(
         self, reference: Reference, credentials: Credentials = ANONYMOUS, *, platform: str = ""
     ) -> None:
-        """Pull an image and discard the progress messages."""
         async with aclosing(self.pull(reference, credentials, platform=platform)) as messages:
             async for _ in messages:
                 pass
@@ -103,13 +102,13 @@ class Distribution:
             return await self._describe(reference, credentials)
         until, backoff = self._unresponsive.get(domain) or (0.0, Backoff(*_UNRESPONSIVE_BACKOFF))
         if time.monotonic() < until:
-            raise Unavailable(f"registry {domain} did not answer a moment ago: try again later")
+            raise Unavailable(f"registry {domain} recently failed to respond: try again later")
         try:
             async with asyncio.timeout(_DESCRIBE_TIMEOUT):
                 result = await self._describe(reference, credentials)
         except (TimeoutError, Unavailable) as error:
             self._unresponsive[domain] = time.monotonic() + backoff.next_delay(), backoff
-            raise Unavailable(str(error) or f"registry {domain} does not answer in time") from None
+            raise Unavailable(str(error) or f"request to registry {domain} timed out") from None
         self._unresponsive.pop(domain, None)
         return result
 

@@ -89,7 +89,7 @@ def _insecure_networks(insecure: Sequence[str]) -> Iterator[ipaddress.IPv4Networ
             try:
                 yield ipaddress.ip_network(text)
             except ValueError:
-                raise InvalidArgument(f"the setting insecure-registries has {text!r}, which is no network") from None
+                raise InvalidArgument(f"invalid insecure-registries entry {text!r}: not a valid CIDR range") from None
 
 
 def ssl_context_for(endpoint: RegistryEndpoint, certs_root: Path) -> ssl.SSLContext | Literal[False]:
@@ -107,10 +107,12 @@ def ssl_context_for(endpoint: RegistryEndpoint, certs_root: Path) -> ssl.SSLCont
         for file in sorted(directory.glob("*.cert")):
             key = file.with_suffix(".key")
             if not key.exists():
-                raise InvalidArgument(f"the certificate {file} lacks its key, {key.name}; those of CAs end in .crt")
+                raise InvalidArgument(
+                    f"missing key {key.name} for client certificate {file}: CA certificates must use the extension .crt"
+                )
             context.load_cert_chain(file, key)
     except (ssl.SSLError, OSError) as error:
-        raise InvalidArgument(f"the certificates in {directory} cannot be used: {error}") from None
+        raise InvalidArgument(f"failed to load certificates from {directory}: {error}") from None
     if not endpoint.verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
@@ -124,5 +126,4 @@ def _certificate_dir(endpoint: RegistryEndpoint, certs_root: Path) -> Path:
 
 
 def has_client_certificate(endpoint: RegistryEndpoint, certs_root: Path) -> bool:
-    """Return whether a client certificate is configured for the registry."""
     return any(_certificate_dir(endpoint, certs_root).glob("*.cert"))

@@ -102,8 +102,6 @@ class LayerPuller:
 
 
 class _LayerJob:
-    """Holds the state for pulling one layer."""
-
     def __init__(
         self,
         parts: ImageComponents,

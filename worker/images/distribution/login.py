@@ -24,9 +24,9 @@ async def verify_login(credentials: Credentials, settings: Settings) -> str:
     Raises Unauthorized, Unavailable, InvalidArgument and Unsupported.
     """
     if credentials.registry_token:
-        raise Unsupported("logging in with a registry token is not supported: use a user name and a password")
+        raise Unsupported("login with a registry token is not supported: use a username and password")
     if not (credentials.username or credentials.identity_token):
-        raise InvalidArgument("a user name is needed to log in: give it with --username")
+        raise InvalidArgument("a username is required to log in: pass --username")
     registry, failure = registry_host(credentials.server_address), None
     transport = RegistryTransport(settings)
     async with transport.use():
@@ -37,7 +37,7 @@ async def verify_login(credentials: Credentials, settings: Settings) -> str:
                 failure = error
             except RegistryError as rejection:
                 raise Unavailable(
-                    f"the registry's token server answered {rejection.status} to a log-in: try again later"
+                    f"login failed: the registry's token server returned status {rejection.status}: try again later"
                 ) from None
     raise unreachable_registry_error(registry, failure, settings)
 
@@ -49,7 +49,7 @@ async def _log_in(client: EndpointClient, credentials: Credentials) -> str:
             return ""
         challenges = response.headers.getall("WWW-Authenticate", [])
     if not challenges:
-        raise Unsupported(f"{base} answered {response.status}, but does not say how to log in")
+        raise Unsupported(f"login failed: {base} returned status {response.status} without an authentication challenge")
     try:
         await authorizer.handle_challenge(challenges, "", "")
     except Forbidden:
@@ -59,10 +59,10 @@ async def _log_in(client: EndpointClient, credentials: Credentials) -> str:
         if response.status in _DENIED_STATUSES:
             raise _login_denied_error(client, response.status)
         if response.status >= 400:
-            raise Unavailable(f"the registry answered {response.status} to a log-in at {base}: try again later")
+            raise Unavailable(f"login attempt to {base} failed with status {response.status}: try again later")
     return authorizer.identity_token
 
 
 def _login_denied_error(client: EndpointClient, status: int) -> Unauthorized:
     host = client.endpoint.host.rpartition(":")[0] or client.endpoint.host
-    return Unauthorized(f"the registry refused the user name or password ({status} from {host})")
+    return Unauthorized(f"login failed: incorrect username or password (status {status} from {host})")

@@ -40,12 +40,14 @@ def parse_platform(text: str) -> Platform:
     """Parse `os`, `architecture` or `os/architecture[/variant]`. Raises InvalidArgument."""
     parts = text.lower().split("/")
     if len(parts) > 3:
-        raise InvalidArgument(f"invalid platform {text!r}: it looks like linux/amd64 or linux/arm/v7")
+        raise InvalidArgument(
+            f"invalid platform {text!r}: expected OS/ARCH[/VARIANT], such as linux/amd64 or linux/arm/v7"
+        )
     for number, part in enumerate(parts):
         if not part.translate(_STRIP_SEPARATORS).isalnum():
             component = "component" if number else "OS component"
             raise InvalidArgument(
-                f"invalid platform {text!r}: {part!r} is an invalid {component}: write it as linux/amd64"
+                f"invalid platform {text!r}: {part!r} is an invalid {component}: expected a value such as linux/amd64"
             )
     parts[0] = _OS_ALIASES.get(parts[0], parts[0])
     if len(parts) == 1:
@@ -74,7 +76,7 @@ def best_platform_index(target: Platform, offered: Sequence[Platform]) -> int:
         available = ", ".join(sorted({str(offer) for offer in offered if offer.architecture not in ("", "unknown")}))
         raise NotFound(
             f"no matching manifest for {target} in the manifest list entries: no match for platform in manifest: "
-            f"not found; it has {available or 'none'}"
+            f"not found; available platforms: {available or 'none'}"
         )
     return ranks.index(best)
 
@@ -121,7 +123,6 @@ def platform_of(image: ImageConfig) -> Platform:
 
 
 def matches_any_platform(image: ImageConfig, targets: Iterable[Platform]) -> bool:
-    """Return whether the image runs on any of these platforms."""
     return not image.architecture or any(rank_platform(target, platform_of(image)) is not None for target in targets)
 
 

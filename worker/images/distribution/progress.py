@@ -41,12 +41,10 @@ class ProgressReporter:
         self._put(object(), {"progressDetail": {}, "aux": value})
 
     def put(self, message: ProgressMessage) -> None:
-        """Queue a preformatted message."""
         self._put(object(), message)
 
     @property
     def pending_count(self) -> int:
-        """Return the number of unread messages."""
         return len(self._pending)
 
     def _put(self, key: object, message: ProgressMessage) -> None:

@@ -168,7 +168,7 @@ class _ImagePull:
         diff_ids = parsed.rootfs.diff_ids
         if len(diff_ids) != len(manifest.layers):
             raise InvalidArgument(
-                f"the image's config has {len(diff_ids)} layers, but its manifest {len(manifest.layers)}"
+                f"invalid image: the config lists {len(diff_ids)} layers, but the manifest lists {len(manifest.layers)}"
             )
         chains = chain_ids(diff_ids)
         if image not in self._components.catalog:
@@ -179,7 +179,7 @@ class _ImagePull:
         self._components.garbage.leases.release(image)
         if platform and not matches_platform(stored, platform):
             self._progress.report_status(
-                f"image platform ({platforms.platform_of(stored.config)}) does not match the one asked for ({platform})"
+                f"image platform ({platforms.platform_of(stored.config)}) does not match the requested platform ({platform})"
             )
         return stored
 
@@ -239,7 +239,7 @@ async def resolve_manifest(origin: PullSource, pins: PinSet, platform: Platform 
             platform or platforms.host_platform(), [entry.platform for entry in entries]
         )
         fetched = await origin.fetch_manifest(pins, entries[best].digest)
-    raise InvalidArgument(f"{origin.reference.familiar} is an index of indexes, more than 4 deep")
+    raise InvalidArgument(f"{origin.reference.familiar}: image indexes are nested too deeply")
 
 
 def parse_image_index(fetched: FetchedManifest) -> ImageIndex:
@@ -253,22 +253,20 @@ def parse_image_manifest(fetched: FetchedManifest) -> Manifest:
     """Parse and validate an image manifest. Raises Unsupported for other artifacts and InvalidArgument if it is malformed."""
     if fetched.media_type in DOCKER_SCHEMA1:
         raise Unsupported(
-            "the registry has the image only as a manifest of Docker's schema 1, which is not supported any more: push the image again"
+            "the image only has a Docker schema 1 manifest, which is no longer supported: push the image again with a current client"
         )
     if fetched.media_type not in MANIFEST_TYPES:
-        raise Unsupported(
-            f"the registry sent a {fetched.media_type or 'nameless media type'!r}, which is no image manifest"
-        )
+        raise Unsupported(f"unsupported manifest media type {fetched.media_type or 'unknown'!r}")
     try:
         manifest = parse_manifest(fetched.data)
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"the registry sent an invalid manifest {fetched.digest}: {error}") from None
     if manifest.config.media_type not in CONFIG_TYPES:
-        raise Unsupported(f"{manifest.config.media_type!r} is no container image: it cannot run here")
+        raise Unsupported(f"unsupported config media type {manifest.config.media_type!r}: not a container image")
     for blob in (manifest.config, *manifest.layers):
         if not _is_digest(blob.digest) or blob.size < 0:
             raise InvalidArgument(
-                f"the manifest {fetched.digest} names a blob by {blob.digest!r}, which is no sha256 digest"
+                f"invalid manifest {fetched.digest}: blob {blob.digest!r} needs a sha256 digest and a non-negative size"
             )
     return manifest
 

@@ -126,11 +126,10 @@ class _ImagePush:
             self._report_status("Pushed", name)
 
     def _blob_size(self, blob: Descriptor) -> int:
-        """Return the blob's size. Raises NotFound if it is not stored locally."""
         try:
             return self._components.blobs.path(blob.digest).stat().st_size
         except FileNotFoundError:
-            raise NotFound(f"the blob {blob.digest} of the image is not here: pull the image again") from None
+            raise NotFound(f"blob {blob.digest} is missing from the local image store: pull the image again") from None
 
     def _report_status(self, status: str, name: str) -> None:
         if name:
@@ -203,5 +202,4 @@ class _ImagePush:
 
 
 def _upload_location(response: RegistryResponse) -> URL:
-    """Return the URL of the upload session that a response started."""
     return response.url.join(URL(response.headers.get("Location", ""), encoded=True))

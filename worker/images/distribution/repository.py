@@ -166,7 +166,7 @@ async def _read_small_body(response: aiohttp.ClientResponse) -> bytes:
     async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
         body += chunk
         if len(body) > MAX_JSON_BYTES:
-            raise TooLarge(f"the registry's answer to {response.url} is larger than {MAX_JSON_BYTES} bytes")
+            raise TooLarge(f"registry response from {response.url} exceeds {MAX_JSON_BYTES} bytes")
     return body
 
 
@@ -196,7 +196,7 @@ class RetryState:
         if self._count + 1 >= retry.MAX_ATTEMPTS or delay > retry.MAX_RETRY_AFTER:
             if isinstance(error, RegistryError):
                 raise error
-            raise Unavailable(f"registry {self._host} cannot be reached: {describe_request_error(error)}")
+            raise Unavailable(f"registry {self._host} is unreachable: {describe_request_error(error)}")
         await asyncio.sleep(delay)
         self._count += 1
 
@@ -209,7 +209,8 @@ async def open_repository(
     actions: str = "pull",
     places: Sequence[RegistryEndpoint] = (),
 ) -> AsyncIterator[RepositoryClient]:
-    """Open the repository at the first endpoint that responds. `places` defaults to the configured endpoints.
+    """Open the repository at the first endpoint that responds. `endpoints` defaults to the configured ones.
+
     Raises Unavailable, RegistryError and Forbidden.
     """
     places = places or registry_endpoints(reference.domain, transport.settings, push="push" in actions)

@@ -23,10 +23,7 @@ SEARCH_FILTERS = ("is-automated", "is-official", "stars")
 async def search_registry(
     transport: RegistryTransport, term: str, credentials: Credentials, filters: Filters, limit: int
 ) -> list[dict[str, Any]]:
-    """Return results in Docker's format.
-
-    `term` may start with a registry, as in localhost:5000/app. Raises InvalidArgument and NotFound.
-    """
+    """Return results in Docker's format. `term` may start with a registry (localhost:5000/app). Raises InvalidArgument, NotFound."""
     if not 0 <= limit <= 100:
         raise InvalidArgument(f"limit {limit} is outside the range of [1, 100]")
     domain, keywords = _split_term(term)
@@ -60,10 +57,14 @@ async def _query(repository: RepositoryClient, keywords: str, limit: int) -> lis
         document = msgspec.json.decode(response.body, type=dict[str, Any])
     except RegistryError as error:
         if error.status == 404:
-            raise NotFound(f"registry {repository.endpoint.host} has no search: it has no /v1/search") from None
+            raise NotFound(
+                f"registry {repository.endpoint.host} does not support search: /v1/search not found"
+            ) from None
         raise translate_registry_error(error) from None
     except msgspec.MsgspecError:
-        raise NotFound(f"registry {repository.endpoint.host} has no search: what it answers is no JSON") from None
+        raise NotFound(
+            f"registry {repository.endpoint.host} does not support search: the response is not valid JSON"
+        ) from None
     return [_normalize_result(row) for row in document.get("results") or []]
 
 

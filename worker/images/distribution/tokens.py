@@ -49,9 +49,7 @@ class RegistryAuthorizer:
             chosen = challenge.choose_challenge(challenge.parse_challenges(headers))
             if chosen is None:
                 if headers:
-                    raise Unsupported(
-                        f"the registry asks for authentication of a kind that is not known: {headers[0]!r}"
-                    )
+                    raise Unsupported(f"the registry requires an unsupported authentication scheme: {headers[0]!r}")
                 return False
             if chosen.scheme == "basic":
                 return self._use_basic_auth(rejected)
@@ -94,7 +92,7 @@ async def _read_token_response(response: aiohttp.ClientResponse, realm: str) -> 
     async with response:
         if response.status in (401, 403):
             raise Forbidden(
-                f"unauthorized: incorrect username or password: {response.url.host} gives no token ({response.status})"
+                f"unauthorized: incorrect username or password: {response.url.host} denied the token request (status {response.status})"
             )
         if response.status >= 400:
             raise RegistryError(response.status, await read_prefix(response.content, _MAX_RESPONSE_BYTES), realm)

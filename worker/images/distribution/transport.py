@@ -42,7 +42,7 @@ NETWORK_ERRORS = (aiohttp.ClientError, TimeoutError, ConnectionError)
 class RegistryTransport(LazySessionPool):
     """Pools the connections to all registries, with a separate pool for confined users.
 
-    `named` means that every endpoint comes from the daemon's settings, so confinement does not apply.
+    `trusted_endpoints` means that every endpoint comes from the daemon's settings, so confinement does not apply.
     """
 
     def __init__(self, settings: Settings, *, named: bool = False) -> None:
@@ -114,14 +114,14 @@ class EndpointClient:
             response.release()
             if not is_read and response.status not in _BODY_PRESERVING_REDIRECTS:
                 raise Unavailable(
-                    f"the registry at {target.origin()} redirects a {method} with status {response.status}, so the content is not sent: "
-                    "use the registry's final address"
+                    f"registry {target.origin()} redirected a {method} request with status {response.status}, which "
+                    "would drop the body: use the registry's final address"
                 )
             previous, target = target, target.join(URL(location, encoded=True))
             options.pop("params", None)
             if target.origin() != previous.origin():
                 options["headers"] = {k: v for k, v in options.get("headers", {}).items() if k != "Authorization"}
-        raise Unavailable(f"the registry at {url} redirects more than {_MAX_REDIRECTS} times")
+        raise Unavailable(f"registry request to {url} stopped after {_MAX_REDIRECTS} redirects")
 
     async def _send_once(self, method: str, target: URL, data: Any, options: dict[str, Any]) -> aiohttp.ClientResponse:
         """Send a request without following redirects. Raises Forbidden if a confined user's request targets this node."""
@@ -162,13 +162,12 @@ def unreachable_registry_error(host: str, error: Exception | None, settings: Set
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         reason = getattr(error.certificate_error, "verify_message", "") or error.certificate_error
         return Unavailable(
-            f"the certificate of registry {host} is not trusted ({reason}): copy the certificate of its CA to "
-            f"{settings.registry_certs / host}/ca.crt, or allow the registry without one by {allow}"
+            f"the certificate of registry {host} is not trusted ({reason}): copy its CA certificate to "
+            f"{settings.registry_certs / host}/ca.crt, or skip verification with `{allow}`"
         )
     if isinstance(error, aiohttp.ClientSSLError):
         return Unavailable(
-            f"registry {host} does not answer over TLS ({error.os_error.strerror or error}): if it has no TLS, allow that by {allow}"
+            f"TLS handshake with registry {host} failed ({error.os_error.strerror or error}): if it uses plain "
+            f"HTTP, allow it with `{allow}`"
         )
-    return Unavailable(
-        f"registry {host} cannot be reached: {describe_request_error(error) if error else 'it does not answer'}"
-    )
+    return Unavailable(f"registry {host} is unreachable: {describe_request_error(error) if error else 'no response'}")

@@ -55,7 +55,7 @@ def _tee_to_file(plain: Iterator[bytes], file: int, max_bytes: int) -> Iterator[
             view = view[:0]
         written += len(view)
         if 0 <= max_bytes < written:
-            raise OSError(errno.ENOSPC, "the archive needs more space than is free")
+            raise OSError(errno.ENOSPC, "not enough free space to extract the archive")
         while view:
             view = view[os.write(file, view) :]
         yield chunk

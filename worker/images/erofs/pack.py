@@ -73,7 +73,7 @@ def encode_metadata(root: DirectoryInode, start: int) -> bytes:
 
 def _check_size(size: int) -> None:
     if size // BLOCK_SIZE >> 32:
-        raise InvalidArgument("the layer has more than 2 TiB, which an EROFS image cannot hold")
+        raise InvalidArgument("layer exceeds the EROFS image size limit of 2 TiB")
 
 
 def encode_superblock(start: int, end: int, inodes: int, *, chunked: bool = False) -> tuple[int, bytes]:
@@ -189,12 +189,12 @@ def _encode_xattrs(node: Inode) -> bytes:
             continue
         rest = os.fsencode(name[len(prefix) :]) if prefix else b""
         if len(rest) > 255 or len(value) > 65_535:
-            raise InvalidArgument(f"the archive has an extended attribute that is too large: {name[:60]!r}")
+            raise InvalidArgument(f"invalid archive: extended attribute {name[:60]!r} is too large")
         entry = struct.pack("<BBH", len(rest), index, len(value)) + rest + value
         entries.append(entry + bytes(-len(entry) % 4))
     packed = bytes(_XATTR_HEADER_SIZE) + b"".join(entries) if entries else b""
     if len(packed) > 4 * 65_000:
-        raise InvalidArgument("the archive has a file with more than 254 KiB of extended attributes")
+        raise InvalidArgument("invalid archive: a file has more than 254 KiB of extended attributes")
     return packed
 
 

@@ -128,7 +128,7 @@ class InodeTree:
         self.size += entry.size
         self._count_node()
         if 0 <= self._options.max_bytes < self.size:
-            raise OSError(errno.ENOSPC, "the archive's files need more space than is free")
+            raise OSError(errno.ENOSPC, "not enough free space to extract the archive")
 
     def _count_node(self) -> None:
         """Count a node toward the entry limit. Implicitly created directories count too."""
@@ -137,7 +137,6 @@ class InodeTree:
             raise TooLarge(f"the archive has more than {self._options.max_entries} entries")
 
     def _ensure_directory(self, path: str) -> DirectoryInode:
-        """Return the directory `path`, creating it if necessary."""
         directory = self._directory_cache.get(path)
         if directory is None:
             directory = self._directory_cache[path] = self._resolve_or_create(path)
@@ -150,9 +149,9 @@ class InodeTree:
             parent, _, base = path.rpartition("/")
             siblings = self._ensure_directory(parent).children
         except NotADirectoryError:
-            raise InvalidArgument(f"the archive puts a file below {path!r}, which is no folder") from None
+            raise InvalidArgument(f"invalid archive: parent path {path!r} is not a directory") from None
         if base in siblings:
-            raise InvalidArgument(f"the archive uses {path!r} as a folder, but it is a link that leads nowhere")
+            raise InvalidArgument(f"invalid archive: parent path {path!r} is a dangling symbolic link")
         self._count_node()
         directory = siblings[base] = DirectoryInode()
         return directory
@@ -204,15 +203,15 @@ class InodeTree:
     def _resolve_hard_link(self, entry: TarEntry) -> Inode:
         parent, _, base = "/".join(split_member_name(entry.link)).rpartition("/")
         if not base:
-            raise InvalidArgument(f"the archive's entry {entry.name!r} is a hard link to nothing")
+            raise InvalidArgument(f"invalid archive: hard link {entry.name!r} has an empty target")
         try:
             target = self._resolve(parent).children[base]
         except (FileNotFoundError, NotADirectoryError, KeyError):
             raise InvalidArgument(
-                f"the archive's entry {entry.name!r} is a hard link to {entry.link!r}, which is not there"
+                f"invalid archive: hard link {entry.name!r} points to {entry.link!r}, which does not exist"
             ) from None
         if isinstance(target, DirectoryInode):
-            raise InvalidArgument(f"the archive's entry {entry.name!r} is a hard link to the folder {entry.link!r}")
+            raise InvalidArgument(f"invalid archive: hard link {entry.name!r} points to directory {entry.link!r}")
         return target
 
 
@@ -244,7 +243,7 @@ def _create_inode(entry: TarEntry, block: int) -> Inode:
     node.apply_metadata(entry)
     if entry.type == SYMLINK:
         if not entry.link:
-            raise InvalidArgument(f"the archive's entry {entry.name!r} is a symbolic link to nothing")
+            raise InvalidArgument(f"invalid archive: symbolic link {entry.name!r} has an empty target")
         node.mode, node.xattrs = stat.S_IFLNK | 0o777, None
         node.symlink_target, node.size = entry.link, len(os.fsencode(entry.link))
     elif entry.type == FILE:

@@ -46,17 +46,14 @@ class BlobLocator:
         self.on_removed: Callable[[frozenset[str]], None] = lambda removed: None
 
     def schedule_report(self) -> None:
-        """Schedule a report because the node's blobs have changed."""
         self._changed.set()
 
     def report_abandoned(self, digest: str) -> None:
-        """Report that the download of a blob was abandoned."""
         self._abandoned.append(raw_digest(digest))
         self._changed.set()
 
     @property
     def connected(self) -> bool:
-        """Return whether there is a session with a manager."""
         return self._send is not None
 
     def receive(self, message: wire.BlobSourceReply | wire.Recount | wire.MembershipUpdate) -> None:
@@ -80,7 +77,7 @@ class BlobLocator:
                     self._reconnected.clear()
                     await self._reconnected.wait()
         if self._send is None:
-            raise Unavailable("no manager can be asked which node has the blob")
+            raise Unavailable("cannot locate the blob: not connected to a manager")
         return self._send
 
     async def find_source(
@@ -110,7 +107,7 @@ class BlobLocator:
                         return await self._request(await self._wait_for_session(), request)
                     await asyncio.sleep(REPORT_DEBOUNCE)  # the session closed; retry on the next one
         except TimeoutError:
-            raise Unavailable("the manager does not answer which node has the blob") from None
+            raise Unavailable("cannot locate the blob: the request to the manager timed out") from None
 
     async def _request(self, send: Send, request: wire.BlobSourceRequest) -> wire.BlobSourceReply:
         """Send a request and wait for its reply. Raises ConnectionError if the session closes first."""
@@ -141,7 +138,7 @@ class BlobLocator:
             self._disconnected_at = asyncio.get_running_loop().time()
             for future in self._pending_requests.values():
                 if not future.done():
-                    future.set_exception(ConnectionResetError("the session has ended"))
+                    future.set_exception(ConnectionResetError("manager session closed"))
 
     async def _send_report(self, send: Send) -> None:
         self._changed.clear()
@@ -164,7 +161,6 @@ class BlobLocator:
 
 
 def raw_digest(digest: str) -> bytes:
-    """Convert a digest to its binary wire format."""
     return bytes.fromhex(digest.removeprefix("sha256:"))
 
 

@@ -111,7 +111,7 @@ class PartialBlob:
         try:
             while position < self.size:
                 if generation != self._generation:
-                    raise ConnectionAbortedError(f"blob {self.digest} does not arrive here")
+                    raise ConnectionAbortedError(f"download of blob {self.digest} was aborted")
                 if position >= self.bytes_done:
                     await self._wait_for_change()
                     continue
@@ -126,7 +126,6 @@ class PartialBlob:
             os.close(file)
 
     async def matches_digest(self) -> bool:
-        """Return whether the content matches the digest."""
         return await run_in_thread_shielded(_file_digest, self._file) == self.digest
 
     async def _wait_for_change(self) -> None:
@@ -142,10 +141,10 @@ class PartialBlob:
                 async with source.open(self.bytes_done) as stream:
                     self.from_upstream = stream.upstream
                     if stream.start > self.bytes_done:
-                        raise aiohttp.ClientPayloadError("the answer leaves a gap in the blob")
+                        raise aiohttp.ClientPayloadError("response starts after the requested offset")
                     await self._write_all(stream.chunks, self.bytes_done - stream.start, on_progress)
                 if self.bytes_done < self.size:
-                    raise aiohttp.ClientPayloadError("the answer is shorter than the blob")
+                    raise aiohttp.ClientPayloadError("response ended before the end of the blob")
             except NoSpace:
                 raise
             except (RegistryError, ShoalError, *CONNECTION_ERRORS) as error:

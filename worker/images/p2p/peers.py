@@ -44,7 +44,7 @@ class PeerClient(LazySessionPool):
             async with self._request_blob("GET", source, digest, headers) as response:
                 if response.status != 206:
                     raise Unavailable(
-                        f"node {source.node_id} does not give the blob {digest}: status {response.status}"
+                        f"failed to fetch blob {digest} from node {source.node_id}: status {response.status}"
                     )
                 timeout.reschedule(None)
                 complete = response.headers.get(STATE_HEADER) == STATE_COMPLETE
@@ -57,7 +57,7 @@ class PeerClient(LazySessionPool):
             self._request_blob("HEAD", source, digest, {GRANT_HEADER: source.grant}) as response,
         ):
             if response.status != 200:
-                raise Unavailable(f"node {source.node_id} does not have the blob {digest}: status {response.status}")
+                raise Unavailable(f"blob {digest} is not available on node {source.node_id}: status {response.status}")
             return int(response.headers[DONE_HEADER]), int(response.headers["Content-Length"])
 
     async def _read_chunks(
@@ -89,7 +89,7 @@ class PeerClient(LazySessionPool):
         """Send a request to the peer port at `address`, passing `options` to aiohttp. Call inside `use()`."""
         context = self._ssl_context()
         if context is None:
-            raise Unavailable("this node has no certificate: it is in no cluster with others, or it is locked")
+            raise Unavailable("this node has no certificate: it is standalone or locked")
         return self.session.request(method, f"https://{address}{path}", ssl=context, allow_redirects=False, **options)
 
     @asynccontextmanager
@@ -98,12 +98,12 @@ class PeerClient(LazySessionPool):
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Send a request and yield its response if it succeeded. Raises the peer's error, or Unavailable."""
         if not address:
-            raise Unavailable("it takes no connections from other nodes")
+            raise Unavailable("the node does not accept connections from other nodes")
         async with self.request(method, address, path, **options) as response:
             if response.status >= 400:
                 message = _error_message(await response.read())
                 if message == NOT_FOUND_MESSAGE:
-                    raise Unavailable("it is of an earlier release: upgrade it first")
+                    raise Unavailable("the node runs an older version of Shoal: upgrade it first")
                 raise error_from_status(response.status, message)
             yield response
 
@@ -112,7 +112,7 @@ def _error_message(body: bytes) -> str:
     try:
         return str(msgspec.json.decode(body)["message"])
     except (ValueError, KeyError, TypeError):
-        return "its answer cannot be read"
+        return "invalid response"
 
 
 def _create_session() -> aiohttp.ClientSession:

@@ -46,7 +46,7 @@ _RANGE = re.compile(r"bytes=(\d+)-")
 
 
 class BlobAvailability(NamedTuple):
-    """Describes the local state of a blob: `done` of `size` bytes are available."""
+    """Describes how much of a blob this node has."""
 
     size: int
     done: int
@@ -58,7 +58,7 @@ PeerHandler = Callable[[web.Request, Peer], Awaitable[web.StreamResponse]]
 
 
 class PeerRoute(NamedTuple):
-    """Declares another component's endpoint for cluster nodes only. The handler `answer` receives the calling peer."""
+    """Declares another component's endpoint for cluster nodes only. `handler` receives the calling peer."""
 
     method: str
     path: str
@@ -66,7 +66,7 @@ class PeerRoute(NamedTuple):
 
 
 class PeerServer:
-    """Serves the peer port. `containers` handles authorized requests for containers."""
+    """Serves the peer port. `container_handler` handles authorized requests for containers."""
 
     def __init__(
         self,
@@ -109,11 +109,13 @@ class PeerServer:
     async def _serve_blob(self, request: web.Request) -> web.StreamResponse:
         digest = request.match_info["digest"]
         if not _DIGEST.fullmatch(digest):
-            raise InvalidArgument(f"{digest!r} is no sha256 digest")
+            raise InvalidArgument(f"invalid sha256 digest {digest!r}")
         node_id, authorized = self._authorize_blob(request, digest)
         blob = self._availability(digest)
         if not (blob.public or authorized):
-            raise Forbidden(f"blob {digest} is private: this node must first prove to its registry that it may have it")
+            raise Forbidden(
+                f"blob {digest} is private: the requesting node must first be authorized by the blob's registry"
+            )
         headers = {STATE_HEADER: STATE_COMPLETE if blob.whole else STATE_DOWNLOADING, DONE_HEADER: str(blob.done)}
         if request.method == "HEAD":
             return web.Response(headers={**headers, "Content-Length": str(blob.size)})
@@ -122,7 +124,7 @@ class PeerServer:
         response = web.StreamResponse(status=206, headers=headers)
         response.content_length = blob.size - start
         if self._active_streams >= MAX_CONCURRENT_STREAMS:
-            raise Unavailable(f"this node serves {MAX_CONCURRENT_STREAMS} blobs already: ask another one")
+            raise Unavailable(f"too many concurrent blob transfers (limit {MAX_CONCURRENT_STREAMS}): try another node")
         self._active_streams += 1
         try:
             with self._track_request(request, node_id):
@@ -136,7 +138,8 @@ class PeerServer:
         granted = grants.is_valid_container_grant(self._locator.grant_key, grant, peer.node_id, now=time.time())
         if peer.role != "manager" or not granted:
             raise Forbidden(
-                f"node {peer.node_id} cannot reach containers here: only managers can", ("node", peer.node_id)
+                f"node {peer.node_id} is not allowed to access containers on this node: only managers with a valid grant are",
+                ("node", peer.node_id),
             )
         assert self._container_handler is not None
         with self._track_request(request, peer.node_id):
@@ -168,9 +171,9 @@ class PeerServer:
         """Return the calling node. Raises Unauthorized and Forbidden."""
         peer = peer_from_request(request)
         if peer is None:
-            raise Unauthorized("a node's certificate is needed here: this port is for the nodes of the cluster")
+            raise Unauthorized("a node certificate is required: this port only accepts cluster nodes")
         if peer.cluster_id != self._cluster_id or peer.node_id in self._locator.removed_nodes:
-            raise Forbidden(f"node {peer.node_id} is not in this cluster", ("node", peer.node_id))
+            raise Forbidden(f"node {peer.node_id} is not a member of this cluster", ("node", peer.node_id))
         return peer
 
     def _authorize_blob(self, request: web.Request, digest: str) -> tuple[str, bool]:
@@ -181,9 +184,7 @@ class PeerServer:
             self._locator.grant_key, grant, peer.node_id, raw_digest(digest), now=time.time()
         )
         if authorized is None:
-            raise Forbidden(
-                f"no manager has allowed node {peer.node_id} to have the blob {digest}", ("node", peer.node_id)
-            )
+            raise Forbidden(f"node {peer.node_id} has no valid grant for blob {digest}", ("node", peer.node_id))
         return peer.node_id, authorized
 
     def _availability(self, digest: str) -> BlobAvailability:
@@ -194,7 +195,7 @@ class PeerServer:
         try:
             size = self._blobs.path(digest).stat().st_size
         except FileNotFoundError:
-            raise NotFound(f"blob {digest} is not on this node") from None
+            raise NotFound(f"blob {digest} not found on this node") from None
         return BlobAvailability(size, size, self._blobs.is_public(digest), whole=True)
 
     @contextmanager
@@ -236,9 +237,10 @@ def _bind_socket(host: str, port: int) -> socket:
 
 
 def _range_start(request: web.Request, size: int) -> int:
-    """Return the start offset from the Range header. Raises InvalidArgument."""
     text = request.headers.get("Range", "bytes=0-")
     match = _RANGE.fullmatch(text)
     if match is None or int(match[1]) > size:
-        raise InvalidArgument(f"the range {text!r} cannot be given of {size} bytes: only bytes=N- can")
+        raise InvalidArgument(
+            f"invalid range {text!r} for a blob of {size} bytes: expected bytes=N- with N at most the size"
+        )
     return int(match[1])

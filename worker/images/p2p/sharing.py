@@ -56,7 +56,7 @@ class BlobSharing:
         return bool(self.address) and self.locator.connected
 
     def blob_source(self, request: BlobRequest, upstream: Upstream | None = None) -> ClusterBlobSource:
-        """Return a source for a blob. Use it inside `peers.use()`."""
+        """Use the returned source inside `peers.use()`."""
         return ClusterBlobSource(request, self.locator, self.peers, self._quarantine, upstream)
 
     async def ensure_blob(
@@ -88,11 +88,9 @@ class BlobSharing:
             yield stream
 
     def active_download(self, digest: str) -> PartialBlob | None:
-        """Return the blob's running download, which can be read as it grows, or None."""
         return self.downloads.get(digest)
 
     async def wait_for_download(self, digest: str) -> None:
-        """Wait until no download of the blob is running on this node."""
         async with self.downloads.locks[digest]:
             return
 
@@ -111,7 +109,7 @@ class BlobSharing:
                     if not (source.record_mismatch() or blob.resumed):
                         blob.path.unlink(missing_ok=True)
                         raise DigestMismatch(
-                            f"blob verification failed for digest {request.digest}: the content is another"
+                            f"blob verification failed for digest {request.digest}: the content does not match"
                         )
                     blob.restart()
                 except BaseException:
@@ -125,7 +123,7 @@ class BlobSharing:
                 break
             with suppress(ShoalError, *CONNECTION_ERRORS):
                 return (await self.peers.blob_progress(source, request.digest))[1]
-        raise NotFound(f"no other node can give the blob {request.digest}")
+        raise NotFound(f"blob {request.digest} is not available from any other node")
 
     def _ssl_context(self) -> ssl.SSLContext | None:
         tls = self._membership.tls if self._membership is not None else None
@@ -140,7 +138,9 @@ class BlobSharing:
     async def run(self, containers: Handler, routes: Sequence[PeerRoute] = ()) -> None:
         """Serve other nodes and trim the blob cache until canceled. `containers` handles managers' requests for task containers."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(supervise("cached blobs", self._trim_cache_periodically), name="cached blobs")
+            group.create_task(
+                supervise("blob cache trimming", self._trim_cache_periodically), name="blob cache trimming"
+            )
             group.create_task(self._serve_forever(containers, routes), name="peer port")
 
     async def _trim_cache_periodically(self) -> None:
@@ -158,7 +158,7 @@ class BlobSharing:
             try:
                 await self._serve(server, member, switched)
             except OSError as error:
-                log.error("other nodes cannot fetch images from this one", error=str(error))
+                log.error("failed to listen on peer port", error=str(error))
                 self._address_known.set()
                 await asyncio.sleep(LISTEN_RETRY_DELAY)
             finally:

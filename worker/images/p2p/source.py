@@ -40,9 +40,8 @@ class Upstream(Protocol):
 class BlobRequest:
     """Describes a blob to fetch.
 
-    `proved` means that the upstream registry has authorized this node to read it, and `public` that it needs no authorization.
-    `joins` lets peers fetch it from this node during the download. `cached` keeps it while space permits, even if no image
-    references it.
+    `authorized` means that the upstream registry allows this node to read it, and `public` that it needs no authorization. `seed` lets
+    peers fetch it from this node during the download. `cached` keeps it while space permits, even if no image references it.
     """
 
     digest: str
@@ -109,7 +108,7 @@ class ClusterBlobSource:
             raise error
         if source.node_id:
             log.info(
-                "another node failed a blob",
+                "failed to fetch blob from peer",
                 digest=self._request.digest,
                 peer=source.node_id,
                 error=_describe_error(error),
@@ -133,7 +132,7 @@ class ClusterBlobSource:
         """
         corrupt = [node for node, complete in self._contributors.items() if complete]
         for node in corrupt:
-            log.warning("a node gave wrong bytes for a blob", digest=self._request.digest, peer=node)
+            log.warning("peer served corrupt blob", digest=self._request.digest, peer=node)
             self._quarantine.add(node)
         self._mismatch_count += 1
         used_peers = bool(self._contributors)
@@ -148,7 +147,7 @@ class ClusterBlobSource:
             return source
         if self._failure is not None:
             raise self._failure
-        raise NotFound(f"no other node can give the blob {self._request.digest}")
+        raise NotFound(f"blob {self._request.digest} is not available from any other node")
 
     async def _query_managers(self) -> BlobSourceReply:
         request = self._request

@@ -27,7 +27,7 @@ from common.protocol.users_api import is_token
 from worker.images.registry.errors import RegistryError
 from worker.membership.authenticator import AuthenticatedUser, UserAuthenticator
 
-CALLER_KEY: web.RequestKey[Caller] = web.RequestKey("asker", Caller)
+CALLER_KEY: web.RequestKey[Caller] = web.RequestKey("caller", Caller)
 _AUTH_CACHE_TTL = 300.0  # seconds; avoids repeating the deliberately slow hash
 _CRYPT_DATA_SIZE = 1 << 15  # size of libcrypt's struct crypt_data
 _UNKNOWN_USER_HASH = "$2y$05$abcdefghijklmnopqrstuuJ1qOv1m7c1v0rJm8mVYtGm0wR0m0m0m"  # equalizes timing
@@ -52,7 +52,7 @@ class RegistryAuthenticator:
         if self._users is not None and is_token(password):
             return await self._serve_user(self._users, name, password, request, handler)
         if not await self._is_valid_header(header):
-            raise _unauthorized_error("an account of this registry is needed here: docker login")
+            raise _unauthorized_error("authentication required: run `docker login`")
         request[CALLER_KEY] = Caller(name, address=request.remote or "")
         return await handler(request)
 
@@ -98,9 +98,9 @@ class RegistryAuthenticator:
                 self._hashes = {name: hashed for name, colon, hashed in lines if colon}
                 self._loaded_mtime, self._auth_cache = mtime, {}
         except OSError as error:
-            raise Unavailable(f"the registry's accounts in {self._file} cannot be read: {error.strerror}") from None
+            raise Unavailable(f"failed to read registry users file {self._file}: {error.strerror}") from None
         except ValueError as error:
-            raise Unavailable(f"the registry's accounts in {self._file} cannot be read: {error}") from None
+            raise Unavailable(f"failed to read registry users file {self._file}: {error}") from None
 
 
 def _unauthorized_error(message: str) -> RegistryError:
@@ -138,7 +138,7 @@ async def authenticate_user(users: UserAuthenticator, name: str, token: str) -> 
     """Authenticate a cluster user by name and token. Raises Unauthorized and Unavailable."""
     auth = await users.authenticate_token(token)
     if auth.user.name != name:
-        raise Unauthorized(f"this token is not that of user {name}")
+        raise Unauthorized(f"the token does not belong to user {name}")
     return auth
 
 
@@ -153,11 +153,11 @@ def check_repository_access(caller: Caller, request: web.Request) -> None:
     if caller.role == DEPLOY and (not repository or belongs_to_stacks(repository, caller.stacks)):
         return
     permissions = {
-        DEPLOY: f"its stacks' repositories only: STACK, STACK/NAME and STACK-NAME of {', '.join(caller.stacks)}",
-        VIEW: "pulling only",
+        DEPLOY: f"only allows access to the repositories STACK, STACK/NAME and STACK-NAME of these stacks: {', '.join(caller.stacks)}",
+        VIEW: "only allows pulling",
     }
-    allowed = permissions.get(caller.role, "nothing in the registry")
-    raise RegistryError("DENIED", f"user {caller.name} has the role {caller.role}, which is for {allowed}")
+    allowed = permissions.get(caller.role, "does not allow registry access")
+    raise RegistryError("DENIED", f"user {caller.name} has the role {caller.role}, which {allowed}")
 
 
 def belongs_to_stacks(repository: str, stacks: Collection[str]) -> bool:

@@ -94,7 +94,7 @@ def _requested_range(request: web.Request, size: int, tag: str) -> range | None:
 async def _send_range(request: web.Request, response: web.StreamResponse, file: int, start: int, end: int) -> None:
     transport = request.transport
     if transport is None:
-        raise ConnectionResetError("the client went away")
+        raise ConnectionResetError("client disconnected")
     if transport.get_extra_info("ssl_object") is None:
         transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER_SIZE)
         with os.fdopen(os.dup(file), "rb") as source:
@@ -103,7 +103,7 @@ async def _send_range(request: web.Request, response: web.StreamResponse, file: 
     while start < end:
         data = memoryview(await asyncio.to_thread(os.pread, file, min(_READ_SIZE, end - start), start))
         if not data:
-            raise ConnectionResetError("the file ended early")
+            raise ConnectionResetError("unexpected end of file")
         start += len(data)
         for offset in range(0, len(data), _TLS_CHUNK_SIZE):
             await response.write(data[offset : offset + _TLS_CHUNK_SIZE])

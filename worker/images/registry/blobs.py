@@ -52,7 +52,7 @@ class BlobEndpoints:
         if result.users:
             raise RegistryError(
                 "UNSUPPORTED",
-                f"{digest} is part of manifests in {repository}, remove these first: {', '.join(result.users[:5])}",
+                f"blob {digest} is referenced by manifests in {repository}; delete them first: {', '.join(result.users[:5])}",
             )
         if not result.done:
             raise missing_content_error("blob", repository, digest, known=result.known)

@@ -85,11 +85,10 @@ class RegistryContent:
                         upstream or self.replica_upstream(),
                     )
                 except NotFound as error:
-                    raise Unavailable(f"{error.message}: no node that has it can be reached, try again later") from None
+                    raise Unavailable(f"{error.message}: try again later") from None
             yield self._components.blobs.path(digest)
 
     def replica_upstream(self) -> ReplicaUpstream:
-        """Return an upstream that reads from the nodes holding a blob's replicas."""
         return ReplicaUpstream(self._directory, self.peers)
 
     async def retain(self, digest: str, size: int) -> None:
@@ -118,7 +117,7 @@ class ReplicaUpstream:
         source = next((source for source in sources if source.node_id not in self._failed_nodes), None)
         self._current_node = source.node_id if source is not None else ""
         if source is None:
-            raise NotFound(f"no node that keeps {digest} can be reached")
+            raise NotFound(f"no node with a replica of blob {digest} is reachable")
         async with self._peers.open(source, digest, offset) as stream:
             yield stream
 
@@ -161,7 +160,7 @@ class DownloadReader:
                         break
             except ConnectionAbortedError:
                 raise Unavailable(
-                    f"the received content of {self._digest} was damaged, and is fetched again: try again"
+                    f"the download of blob {self._digest} was corrupt or interrupted: try again"
                 ) from None
         path = await self._download
         if withheld:

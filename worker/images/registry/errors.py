@@ -43,10 +43,10 @@ class RegistryError(ShoalError):
 
 
 def missing_content_error(kind: str, repository: str, name: str, *, known: bool) -> RegistryError:
-    """Build the error for a missing "blob" or "manifest". `known` is True if the repository exists."""
+    """Build the error for a missing "blob" or "manifest"."""
     if not known:
-        return RegistryError("NAME_UNKNOWN", f"there is no repository {repository}")
-    return RegistryError(f"{kind.upper()}_UNKNOWN", f"there is no {kind} {name} in {repository}", name)
+        return RegistryError("NAME_UNKNOWN", f"repository {repository} not found")
+    return RegistryError(f"{kind.upper()}_UNKNOWN", f"{kind} {name} not found in repository {repository}", name)
 
 
 @web.middleware

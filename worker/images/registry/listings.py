@@ -41,7 +41,7 @@ class ListingEndpoints:
         repository = names.validate_repository(request.match_info["name"])
         page = await self._directory.list_names(_parse_page(request, repository))
         if not page.known:
-            raise RegistryError("NAME_UNKNOWN", f"there is no repository {repository}")
+            raise RegistryError("NAME_UNKNOWN", f"repository {repository} not found")
         return _paginated_response(request, {"name": repository, "tags": page.names}, page)
 
     async def referrers(self, request: web.Request) -> web.Response:
@@ -76,7 +76,9 @@ class ListingEndpoints:
 def _parse_page(request: web.Request, repository: str) -> ListRequest:
     text = request.query.get("n")
     if text is not None and not text.isdecimal():
-        raise RegistryError("UNSUPPORTED", f"the parameter n is a number, 0 or more, not {text!r}", status=400)
+        raise RegistryError(
+            "UNSUPPORTED", f"invalid value {text!r} for parameter 'n': expected a non-negative integer", status=400
+        )
     return ListRequest(
         repository=repository, last=request.query.get("last", ""), limit=None if text is None else int(text)
     )

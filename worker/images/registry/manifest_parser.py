@@ -57,11 +57,11 @@ def parse_manifest_info(data: bytes, content_type: str) -> ManifestInfo:
     try:
         document = msgspec.convert(without_nulls(msgspec.json.decode(data)), _Document)
     except msgspec.MsgspecError as error:
-        raise RegistryError("MANIFEST_INVALID", f"the manifest cannot be read: {error}") from None
+        raise RegistryError("MANIFEST_INVALID", f"failed to parse manifest: {error}") from None
     media_type = _media_type(document, content_type.partition(";")[0].strip())
     if document.schema_version != 2:
         raise RegistryError(
-            "MANIFEST_INVALID", f"the manifest's schemaVersion is {document.schema_version}: only 2 is supported"
+            "MANIFEST_INVALID", f"unsupported manifest schemaVersion {document.schema_version}: only 2 is supported"
         )
     info = _parse_index(document, media_type) if media_type in INDEX_TYPES else _parse_image(document, media_type)
     _validate_references(info)
@@ -74,18 +74,21 @@ def _media_type(document: _Document, declared: str) -> str:
     if declared not in (*MANIFEST_TYPES, *INDEX_TYPES):
         raise RegistryError(
             "MANIFEST_INVALID",
-            f"{declared or 'no media type'!r} is none that manifests have here: {', '.join(MANIFEST_TYPES + INDEX_TYPES)}",
+            f"unsupported manifest media type {declared or 'no media type'!r}: supported types are "
+            f"{', '.join(MANIFEST_TYPES + INDEX_TYPES)}",
         )
     if document.media_type not in ("", declared):
         raise RegistryError(
-            "MANIFEST_INVALID", f"the manifest says that it is {document.media_type!r}, its Content-Type {declared!r}"
+            "MANIFEST_INVALID", f"manifest mediaType {document.media_type!r} does not match Content-Type {declared!r}"
         )
     return declared
 
 
 def _parse_index(document: _Document, media_type: str) -> ManifestInfo:
     if document.manifests is None or document.layers is not None or document.config is not None:
-        raise RegistryError("MANIFEST_INVALID", "an index has 'manifests', and neither 'config' nor 'layers'")
+        raise RegistryError(
+            "MANIFEST_INVALID", "an index must have 'manifests', and must not have 'config' or 'layers'"
+        )
     return ManifestInfo(
         media_type=media_type,
         artifact_type=document.artifact_type or "",
@@ -97,7 +100,9 @@ def _parse_index(document: _Document, media_type: str) -> ManifestInfo:
 
 def _parse_image(document: _Document, media_type: str) -> ManifestInfo:
     if document.config is None or document.layers is None or document.manifests is not None:
-        raise RegistryError("MANIFEST_INVALID", "an image's manifest has 'config' and 'layers', and no 'manifests'")
+        raise RegistryError(
+            "MANIFEST_INVALID", "an image manifest must have 'config' and 'layers', and must not have 'manifests'"
+        )
     blobs = [document.config, *(layer for layer in document.layers if not _is_foreign_layer(layer))]
     return ManifestInfo(
         media_type=media_type,
@@ -122,10 +127,11 @@ def _validate_references(info: ManifestInfo) -> None:
     if invalid or any(blob.size < 0 for blob in info.blobs):
         raise RegistryError(
             "MANIFEST_INVALID",
-            "the manifest names something by what is no sha256 or sha512 digest, or of no size",
+            "invalid descriptor in manifest: the digest must be sha256 or sha512, and the size must not be negative",
             *invalid,
         )
     if len(digests) > MAX_REFERENCES:
         raise RegistryError(
-            "MANIFEST_INVALID", f"the manifest names {len(digests)} things: at most {MAX_REFERENCES} are possible"
+            "MANIFEST_INVALID",
+            f"the manifest has {len(digests)} references, which exceeds the maximum of {MAX_REFERENCES}",
         )

@@ -55,7 +55,9 @@ class ManifestEndpoints:
     async def put(self, request: web.Request) -> web.Response:
         repository, reference = _repository_and_reference(request)
         if self._caches.find(repository) is not None:
-            raise RegistryError("DENIED", f"{repository} is a cache of another registry: push to that one")
+            raise RegistryError(
+                "DENIED", f"repository {repository} is a read-only pull-through cache: push to the upstream registry"
+            )
         data = await http.read_large_body(request, MAX_MANIFEST)
         info = manifest_parser.parse_manifest_info(data, request.headers.get("Content-Type", ""))
         by_digest = names.is_digest(reference)
@@ -63,7 +65,7 @@ class ManifestEndpoints:
         content = digest_of(data)
         digest = names.digest_with_same_algorithm(reference, data) if by_digest else content
         if by_digest and digest != reference:
-            raise RegistryError("DIGEST_INVALID", f"the manifest's digest is {digest}, not {reference}")
+            raise RegistryError("DIGEST_INVALID", f"manifest digest mismatch: expected {reference}, got {digest}")
         await self._content.put(content, data)
         missing = await self._directory.put_manifest(
             PutManifest(
@@ -84,7 +86,9 @@ class ManifestEndpoints:
         )
         if missing:
             raise RegistryError(
-                "MANIFEST_BLOB_UNKNOWN", f"the manifest names blobs that {repository} does not have", *missing
+                "MANIFEST_BLOB_UNKNOWN",
+                f"the manifest references blobs that do not exist in repository {repository}",
+                *missing,
             )
         await self._wait_for_replication(
             [content, *(blob.digest for blob in info.blobs if names.is_sha256(blob.digest))]
@@ -96,7 +100,7 @@ class ManifestEndpoints:
         backoff = Backoff(0.02, 0.5, 1.5)
         with suppress(TimeoutError):
             async with asyncio.timeout(REPLICATION_TIMEOUT):
-                while digests := [*await self._directory.under_replicated(digests)]:  # noqa: ASYNC110 (managers tell by no event)
+                while digests := [*await self._directory.under_replicated(digests)]:  # noqa: ASYNC110 (managers send no event for this)
                     await asyncio.sleep(backoff.next_delay())
 
     async def remove(self, request: web.Request) -> web.Response:
@@ -108,7 +112,6 @@ class ManifestEndpoints:
 
 
 def _requested_tags(request: web.Request) -> list[str]:
-    """Return the `tag` query parameters of a push by digest. Raises RegistryError."""
     return [*dict.fromkeys(map(names.validate_tag, request.query.getall("tag", [])))]
 
 

@@ -16,11 +16,10 @@ _MAX_NAME_LENGTH = 255
 
 
 def validate_repository(text: str) -> str:
-    """Return `text` if it is a valid repository name. Raises RegistryError."""
     if not _NAME.fullmatch(text) or len(text) > _MAX_NAME_LENGTH:
         raise RegistryError(
             "NAME_INVALID",
-            f"invalid repository name {text!r}: lower-case letters, digits and separators, at most {_MAX_NAME_LENGTH} characters",
+            f"invalid repository name {text!r}: use lowercase letters, digits and separators, up to {_MAX_NAME_LENGTH} characters",
         )
     return text
 
@@ -41,27 +40,26 @@ def is_sha256(digest: str) -> bool:
 
 
 def validate_digest(text: str) -> str:
-    """Return `text` if it is a valid sha256 or sha512 digest. Raises RegistryError."""
     if not is_digest(text):
         raise RegistryError(
-            "DIGEST_INVALID", f"invalid digest {text!r}: sha256:<64 hex digits> or sha512:<128 hex digits>"
+            "DIGEST_INVALID", f"invalid digest {text!r}: expected sha256:<64 hex digits> or sha512:<128 hex digits>"
         )
     return text
 
 
 def validate_reference(text: str) -> str:
-    """Return `text` if it is a valid tag or digest. Raises RegistryError."""
     return validate_digest(text) if ":" in text else validate_tag(text)
 
 
 def validate_tag(text: str) -> str:
-    """Return `text` if it is a valid tag. Raises RegistryError."""
     if not _TAG.fullmatch(text):
-        raise RegistryError("MANIFEST_INVALID", f"invalid tag {text!r}: at most 128 of the characters a-zA-Z0-9._-")
+        raise RegistryError(
+            "MANIFEST_INVALID",
+            f"invalid tag {text!r}: use up to 128 characters from a-zA-Z0-9._-, not starting with '.' or '-'",
+        )
     return text
 
 
 def digest_with_same_algorithm(other: str, data: bytes) -> str:
-    """Compute the digest of `data` with the same algorithm as the digest `other`."""
     algorithm = other.partition(":")[0]
     return f"{algorithm}:{hashlib.new(algorithm, data).hexdigest()}"

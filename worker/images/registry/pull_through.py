@@ -110,9 +110,9 @@ class PullThroughCache:
                 reason = str(error) or type(error).__name__
         if stored is None:
             raise Unavailable(
-                f"registry {cached.upstream.name} does not answer, and {reference} is not cached: {reason}"
+                f"upstream registry {cached.upstream.name} is unavailable, and {reference} is not cached: {reason}"
             )
-        log.info("a cached registry does not answer", registry=cached.upstream.name, reason=reason)
+        log.info("upstream registry unavailable, serving cached manifest", registry=cached.upstream.name, reason=reason)
         return stored
 
     async def _refresh_manifest(self, cached: CachedRepository, reference: str, stored: Manifest | None) -> Manifest:
@@ -150,7 +150,6 @@ class PullThroughCache:
     # -- blobs
 
     def blob_upstream(self, cached: CachedRepository) -> CacheUpstream:
-        """Return a source for one blob of the repository."""
         return CacheUpstream(self, cached, self._content.replica_upstream())
 
     def record_fetched(self, cached: CachedRepository, digest: str) -> None:
@@ -163,7 +162,7 @@ class PullThroughCache:
             try:
                 await self._retain_blob(repository, digest)
             except (ShoalError, OSError) as error:
-                log.warning("a blob of another registry is not kept", digest=digest, reason=str(error))
+                log.warning("failed to retain cached blob", digest=digest, reason=str(error))
 
     async def _retain_blob(self, repository: str, digest: str) -> None:
         await self._content.peers.wait_for_download(digest)
@@ -181,7 +180,6 @@ class PullThroughCache:
 
     @asynccontextmanager
     async def stream_blob(self, cached: CachedRepository, digest: str, offset: int) -> AsyncIterator[BlobStream]:
-        """Stream a blob from the upstream registry, starting at `offset`."""
         headers = {"Range": f"bytes={offset}-"} if offset else {}
         async with (
             self._open_upstream(cached) as repository,

@@ -54,7 +54,6 @@ class Registry:
         ]
 
     def serves_domain(self, domain: str) -> bool:
-        """Return whether `domain` refers to this registry."""
         return is_local_registry(domain, self._settings.registry)
 
     def upstream(self, repository: str) -> Upstream:
@@ -80,17 +79,17 @@ class Registry:
     async def run(self, notes: Iterable[Middleware], users: UserAuthenticator) -> None:
         """Serve the configured addresses and run the background tasks until canceled.
 
-        The middlewares `notes` observe every request. The cluster's `users` are accepted in addition to the htpasswd file.
+        The `observers` middlewares see every request. The cluster's `users` are accepted in addition to the htpasswd file.
         """
         async with asyncio.TaskGroup() as group:
-            group.create_task(self.run_background_tasks(), name="registry's upkeep")
+            group.create_task(self.run_background_tasks(), name="registry maintenance")
             group.create_task(serve_registry(self.routes(), self._settings, notes, users), name="registry")
 
     async def run_background_tasks(self) -> None:
         async with asyncio.TaskGroup() as group:
             for name, work in (
-                ("registry's copies", self._replicator.run),
-                ("old uploads", self._uploads.expire_periodically),
-                ("registry's caches", self._caches.run),
+                ("registry replication", self._replicator.run),
+                ("registry upload cleanup", self._uploads.expire_periodically),
+                ("registry pull-through cache", self._caches.run),
             ):
                 group.create_task(supervise(name, work), name=name)

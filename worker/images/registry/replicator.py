@@ -52,7 +52,7 @@ class BlobReplicator:
                 for blob in (self._desired or {}).values():
                     if not (blob.held and self._is_stored(blob)) and blob.digest not in self._in_progress:
                         self._in_progress.add(blob.digest)
-                        group.create_task(self._replicate(blob.digest), name=f"copy of {blob.digest}")
+                        group.create_task(self._replicate(blob.digest), name=f"replicate {blob.digest}")
                 await self._release_unassigned()
                 if not await wait_event(RESYNC_INTERVAL, self._changed):
                     self._confirmed.clear()
@@ -74,9 +74,7 @@ class BlobReplicator:
                     await self._directory.report_held([digest])
                     break
                 except (ShoalError, OSError) as error:
-                    log.warning(
-                        "a blob of the registry is to be kept here and is not yet", digest=digest, reason=str(error)
-                    )
+                    log.warning("failed to replicate registry blob, retrying", digest=digest, reason=str(error))
                 await asyncio.sleep(backoff.next_delay())
         finally:
             self._in_progress.discard(digest)

@@ -68,7 +68,7 @@ def _delegated_caller(request: web.Request) -> Caller | None:
     try:
         user = caller.caller_from_headers(request.headers)
     except (ValueError, msgspec.MsgspecError):
-        raise InvalidArgument(f"the header {caller.CALLER_HEADER} is for this node's daemon: leave it out") from None
+        raise InvalidArgument(f"invalid {caller.CALLER_HEADER} header: it is reserved for the local daemon") from None
     return user if user.role == DEPLOY and request.method in ("GET", "HEAD") else None
 
 
@@ -94,7 +94,7 @@ def server_ssl_context(settings: Settings) -> ssl.SSLContext:
     try:
         context.load_cert_chain(settings.registry_cert, settings.registry_key)
     except (ssl.SSLError, OSError) as error:
-        raise InvalidArgument(f"the registry's certificate and key cannot be used: {error}") from None
+        raise InvalidArgument(f"failed to load the registry certificate and key: {error}") from None
     return context
 
 
@@ -138,7 +138,7 @@ async def _try_listen(start: Callable[[str], Awaitable[None]], host: str, port: 
         if not warned:
             reason = os.strerror(error.errno) if error.errno else str(error)
             log.warning(
-                "the registry cannot listen here, maybe because another program does: choose another --registry, or off",
+                "failed to listen on registry address, retrying; set --registry to another address or to off",
                 address=join_host_port(host, port),
                 reason=reason,
             )

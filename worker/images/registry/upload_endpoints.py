@@ -44,7 +44,9 @@ class UploadEndpoints:
         """Return the request's repository. Raises RegistryError if it is a pull-through cache."""
         repository = names.validate_repository(request.match_info["name"])
         if self._caches.find(repository) is not None:
-            raise RegistryError("DENIED", f"{repository} is a cache of another registry: push to that one")
+            raise RegistryError(
+                "DENIED", f"repository {repository} is a read-only pull-through cache: push to the upstream registry"
+            )
         return repository
 
     async def start_upload(self, request: web.Request) -> web.Response:
@@ -111,7 +113,8 @@ class UploadEndpoints:
         try:
             if (actual := await upload.digest(digest.partition(":")[0])) != digest:
                 raise RegistryError(
-                    "DIGEST_INVALID", f"{upload.size} bytes came, whose digest is {actual}, not {digest}"
+                    "DIGEST_INVALID",
+                    f"digest mismatch: expected {digest}, got {actual} for the {upload.size} bytes received",
                 )
             blob = Blob(digest=digest, size=upload.size, content=await upload.digest())
             await self._content.adopt(upload.data_path, blob.content_digest)
@@ -125,18 +128,20 @@ def _check_range(text: str, request: web.Request, upload: BlobUpload) -> int:
     """Return the length of a Content-Range. Raises RegistryError if it does not continue at the upload's current size."""
     match = _CONTENT_RANGE.fullmatch(text)
     if match is None:
-        raise RegistryError("BLOB_UPLOAD_INVALID", f"invalid Content-Range {text!r}: it looks like 0-1023")
+        raise RegistryError(
+            "BLOB_UPLOAD_INVALID", f"invalid Content-Range {text!r}: expected START-END, such as 0-1023"
+        )
     first, last = int(match[1]), int(match[2])
     if first != upload.size:
         raise RegistryError(
             "BLOB_UPLOAD_INVALID",
-            f"the bytes from {first} on cannot follow the {upload.size} that came before",
+            f"out-of-order chunk: it starts at byte {first}, but {upload.size} bytes have been received",
             status=416,
             headers=_upload_headers(upload),
         )
     if last < first or request.content_length not in (None, last - first + 1):
         raise RegistryError(
-            "SIZE_INVALID", f"the range {text} and the Content-Length {request.content_length} contradict each other"
+            "SIZE_INVALID", f"Content-Range {text} does not match Content-Length {request.content_length}"
         )
     return last - first + 1
 

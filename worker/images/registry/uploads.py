@@ -48,7 +48,7 @@ class BlobUpload:
         except TimeoutError:
             raise RegistryError(
                 "BLOB_UPLOAD_INVALID",
-                f"another request is writing to the upload {self.id}: try again later",
+                f"upload {self.id} is in use by another request: try again later",
                 status=409,
             ) from None
         try:
@@ -70,7 +70,9 @@ class BlobUpload:
                         self._sha256, length = None, 0
                         os.truncate(self.data_path, start)
                         self.size = start
-                        raise RegistryError("SIZE_INVALID", f"more than the {limit} bytes came that were announced")
+                        raise RegistryError(
+                            "SIZE_INVALID", f"request body exceeds the declared length of {limit} bytes"
+                        )
                     if length >= _CHUNK_SIZE:
                         ready, pending, length = pending, [], 0
                         await run_in_thread_shielded(self._write, file.fileno(), ready)
@@ -89,7 +91,6 @@ class BlobUpload:
                     self._sha256.update(chunk)
 
     async def digest(self, algorithm: str = "sha256") -> str:
-        """Return the digest of all data received."""
         if algorithm == "sha256" and self._sha256 is not None:
             return f"sha256:{self._sha256.hexdigest()}"
         return f"{algorithm}:{await asyncio.to_thread(_hash_file, self.data_path, algorithm)}"
@@ -110,7 +111,6 @@ class UploadStore:
         return upload
 
     def find(self, repository: str, id: str) -> BlobUpload:
-        """Return an upload by id. Raises RegistryError if the repository has no such upload."""
         upload = self._active.get(id) or self._load_from_disk(id)
         if upload is None or upload.repository != repository:
             raise unknown_upload_error(id)
@@ -132,7 +132,6 @@ class UploadStore:
         await asyncio.to_thread(shutil.rmtree, upload.directory, ignore_errors=True)
 
     async def expire_periodically(self) -> None:
-        """Periodically delete abandoned uploads, until canceled."""
         while True:
             await asyncio.to_thread(self._sweep)
             await asyncio.sleep(_UPLOAD_TTL / 24)
@@ -148,7 +147,8 @@ class UploadStore:
 
 def unknown_upload_error(id: str) -> RegistryError:
     return RegistryError(
-        "BLOB_UPLOAD_UNKNOWN", f"there is no upload {id} in this repository: it has ended, or never began"
+        "BLOB_UPLOAD_UNKNOWN",
+        f"upload {id} not found in this repository: it may have completed, been canceled or expired",
     )
 
 

@@ -110,4 +110,4 @@ def _read_chunk(name: str, reader: _Readable, failure: type[Exception]) -> bytes
 
 
 def _corrupt_stream_error(name: str, error: Exception) -> InvalidArgument:
-    return InvalidArgument(f"the {name} data of the archive is damaged or truncated: {error}")
+    return InvalidArgument(f"invalid archive: {name} stream is corrupt or truncated: {error}")

@@ -31,9 +31,8 @@ _SPECIAL_FILE_TYPES = {CHAR_DEVICE: stat.S_IFCHR, BLOCK_DEVICE: stat.S_IFBLK, FI
 class ExtractOptions(NamedTuple):
     """Controls extraction.
 
-    `whiteouts` enables whiteout handling, for layers. With `removing`, whiteouts delete existing files instead of being
-    converted. `owner` overrides the owner of every entry and of implicitly created directories. A `max_bytes` of -1 means no
-    limit.
+    `whiteouts` enables whiteout handling, for layers. With `apply_whiteouts`, they delete existing files instead of being converted.
+    `owner` overrides the owner of every entry and of implicitly created directories. A `max_bytes` of -1 means no limit.
     """
 
     whiteouts: bool = True
@@ -87,7 +86,7 @@ class TarExtractor:
         if self.entries > self._options.max_entries:
             raise TooLarge(f"the archive has more than {self._options.max_entries} entries")
         if 0 <= self._options.max_bytes < self.size:
-            raise OSError(errno.ENOSPC, "the archive's files need more space than is free")
+            raise OSError(errno.ENOSPC, "not enough free space to extract the archive")
 
     def _extract_entry(self, entry: TarEntry, data: DataReader) -> None:
         parts = split_member_name(entry.name)
@@ -128,7 +127,7 @@ class TarExtractor:
             self._create_implicit_directory(self._ensure_directory(parent), base, path)
             descriptor = open_in_root(self._root, path, _DIRECTORY_FLAGS)
         except NotADirectoryError:
-            raise InvalidArgument(f"the archive puts a file below {path!r}, which is no folder") from None
+            raise InvalidArgument(f"invalid archive: parent path {path!r} is not a directory") from None
         if len(self._directory_fds) >= _MAX_OPEN_DIRECTORIES:
             os.close(self._directory_fds.pop(next(iter(self._directory_fds))))
         self._directory_fds[path] = descriptor
@@ -140,9 +139,7 @@ class TarExtractor:
             if self._options.owner:
                 os.chown(base, *self._options.owner, dir_fd=parent, follow_symlinks=False)
         except FileExistsError:
-            raise InvalidArgument(
-                f"the archive uses {path!r} as a folder, but it is a link that leads nowhere"
-            ) from None
+            raise InvalidArgument(f"invalid archive: parent path {path!r} is a dangling symbolic link") from None
 
     def _invalidate_cache(self, path: str) -> None:
         """Drop the cached descriptors and mtimes of `path` and its descendants, which are about to be replaced."""
@@ -248,7 +245,7 @@ class TarExtractor:
     def _create_hard_link(self, parent: int, base: str, entry: TarEntry) -> None:
         parts = split_member_name(entry.link)
         if not parts:
-            raise InvalidArgument(f"the archive's entry {entry.name!r} is a hard link to nothing")
+            raise InvalidArgument(f"invalid archive: hard link {entry.name!r} has an empty target")
         target = parts.pop()
         try:
             directory = open_in_root(self._root, "/".join(parts) or ".", _DIRECTORY_FLAGS)
@@ -258,7 +255,7 @@ class TarExtractor:
                 os.close(directory)
         except (FileNotFoundError, NotADirectoryError):
             raise InvalidArgument(
-                f"the archive's entry {entry.name!r} is a hard link to {entry.link!r}, which is not there"
+                f"invalid archive: hard link {entry.name!r} points to {entry.link!r}, which does not exist"
             ) from None
 
     def _create_special_file(self, parent: int, base: str, entry: TarEntry) -> None:
@@ -288,25 +285,29 @@ class TarExtractor:
 def reject_whiteout_device(entry: TarEntry) -> None:
     """Reject a 0/0 character device, which overlayfs reserves for whiteouts."""
     if entry.type == CHAR_DEVICE and (entry.major, entry.minor) == (0, 0):
-        raise InvalidArgument(f"the archive's entry {entry.name!r} is a device 0/0, which overlayfs keeps for itself")
+        raise InvalidArgument(
+            f"invalid archive: {entry.name!r} is a 0/0 character device, which overlayfs reserves for whiteouts"
+        )
 
 
 def whiteout_target(base: str) -> str:
     """Return the name that the whiteout `base` hides."""
     hidden = base[len(WHITEOUT_PREFIX) :]
     if hidden in ("", ".", ".."):
-        raise InvalidArgument(f"the archive has an invalid whiteout {base!r}")
+        raise InvalidArgument(f"invalid archive: malformed whiteout {base!r}")
     return hidden
 
 
 def split_member_name(name: str) -> list[str]:
     parts = [part for part in name.split("/") if part not in ("", ".")]
     if ".." in parts:
-        raise InvalidArgument(f"the archive's name {name!r} contains '..', which could lead out of its root")
+        raise InvalidArgument(f"invalid archive: path {name!r} contains '..', which could escape the extraction root")
     if len(parts) > _MAX_DEPTH:
-        raise InvalidArgument(f"the archive has folders nested more than {_MAX_DEPTH} deep: {name[:60]!r}…")
+        raise InvalidArgument(
+            f"invalid archive: directories are nested more than {_MAX_DEPTH} levels deep: {name[:60]!r}…"
+        )
     if any(len(part) > 63 and len(os.fsencode(part)) > 255 for part in parts):
-        raise InvalidArgument(f"the archive has a file name longer than 255 bytes: {name[:60]!r}…")
+        raise InvalidArgument(f"invalid archive: file name exceeds 255 bytes: {name[:60]!r}…")
     return parts
 
 

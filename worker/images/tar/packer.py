@@ -45,9 +45,9 @@ _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 class TarPacker:
     """Produces the entries of one archive.
 
-    `whiteouts` converts the markers in an overlay's upper directory to `.wh.` entries. `closed` lists the archive names of
-    directories whose contents are omitted. `sparse` writes sparse members. Many readers misread those as files with different
-    content, so it is never the default and never used for layers.
+    `whiteouts` converts the markers in an overlay's upper directory to `.wh.` entries. `skip_contents_of` lists directories by their
+    archive names. `sparse` writes sparse members. Many readers misread those as files with different content, so it is never the
+    default and never used for layers.
     """
 
     def __init__(self, *, whiteouts: bool = False, closed: Collection[str] = (), sparse: bool = False) -> None:

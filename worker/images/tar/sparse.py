@@ -22,9 +22,7 @@ ReadFunction = Callable[[int], bytes]  # returns exactly n bytes, or fewer at EO
 
 
 class SparseMap(NamedTuple):
-    """Describes a sparse file: `segments` are its ordered (offset, length) data ranges, `size` its full size and `name` its real
-    name, if recorded.
-    """
+    """Describes a sparse file: its ordered (offset, length) data `segments`, its full `size` and its real `name`, if recorded."""
 
     segments: list[tuple[int, int]]
     size: int
@@ -119,14 +117,14 @@ def _validate_map(numbers: list[int], size: int, name: bytes = b"") -> SparseMap
 
 def _check_map_size(numbers: list[int] | range, before: int) -> list[int]:
     if before + len(numbers) > _MAX_MAP_NUMBERS:
-        raise InvalidArgument(f"the archive has a sparse file of more than {_MAX_MAP_NUMBERS // 2} pieces")
+        raise InvalidArgument(f"invalid archive: a sparse file has more than {_MAX_MAP_NUMBERS // 2} segments")
     return list(numbers)
 
 
 def _read_block(read: ReadFunction) -> bytes:
     block = read(_BLOCK_SIZE)
     if len(block) < _BLOCK_SIZE:
-        raise InvalidArgument("the archive ends in the middle of a header: it is truncated")
+        raise InvalidArgument("invalid archive: truncated in the middle of a header")
     return block
 
 
@@ -146,4 +144,4 @@ def hole_views(size: int) -> Iterator[memoryview]:
 
 
 def _invalid_map_error() -> InvalidArgument:
-    return InvalidArgument("the archive has a sparse file whose map of pieces is invalid")
+    return InvalidArgument("invalid archive: malformed sparse file map")

@@ -75,7 +75,6 @@ def _encode_with_pax(entry: TarEntry, records: dict[bytes, bytes]) -> bytes:
 
 
 def padding(size: int) -> bytes:
-    """Return the zero padding that must follow `size` bytes of data."""
     return bytes(-size % BLOCK_SIZE)
 
 

@@ -72,7 +72,7 @@ class TarSource:
         """Yield exactly `size` bytes. Raises InvalidArgument if the stream is truncated."""
         while size > 0:
             if not self._buffer and not self._fill():
-                raise InvalidArgument("the archive ends in the middle of a file: it is truncated")
+                raise InvalidArgument("invalid archive: truncated in the middle of a file")
             part = self._buffer[:size]
             self._buffer = self._buffer[len(part) :]
             size -= len(part)
@@ -123,7 +123,9 @@ class _EntryData:
         else:
             layout = sparse.parse_pax_map(records, self._read) or SparseMap([(0, entry.size)], entry.size)
         if layout.stored_size != self._remaining:
-            raise InvalidArgument(f"the archive's sparse file {entry.name!r} has more or less data than its map says")
+            raise InvalidArgument(
+                f"invalid archive: the data size of sparse file {entry.name!r} does not match its map"
+            )
         self._sparse = layout
         name = _decode_name(layout.name) if layout.name else entry.name
         return entry._replace(name=name, size=layout.size, segments=layout.segments)
@@ -158,10 +160,10 @@ def _next_header(source: TarSource) -> bytes:
     if not header or header.count(0) == BLOCK_SIZE:
         return b""
     if len(header) < BLOCK_SIZE:
-        raise InvalidArgument("the archive ends in the middle of a header: it is truncated")
+        raise InvalidArgument("invalid archive: truncated in the middle of a header")
     total = sum(header) - sum(header[148:156]) + 8 * 32
     if total != _parse_number(header[148:156]):
-        raise InvalidArgument("the archive is no tar: the checksum of a header is wrong")
+        raise InvalidArgument("invalid tar header: checksum mismatch")
     return header
 
 
@@ -174,12 +176,14 @@ def _parse_number(text: bytes) -> int:
     try:
         return int(digits, 8) if digits else 0
     except ValueError:
-        raise InvalidArgument("the archive is no tar: a header holds no number where one must be") from None
+        raise InvalidArgument("invalid tar header: malformed numeric field") from None
 
 
 def _read_extended_header(source: TarSource, kind: bytes, size: int) -> dict[bytes, bytes]:
     if not 0 <= size <= _MAX_EXTENDED_BYTES:
-        raise InvalidArgument(f"the archive has an extended header of {size} bytes; {_MAX_EXTENDED_BYTES} are allowed")
+        raise InvalidArgument(
+            f"invalid archive: extended header has {size} bytes, the maximum is {_MAX_EXTENDED_BYTES}"
+        )
     data = b"".join(bytes(view) for view in source.read_views(size))
     source.read(-size % BLOCK_SIZE)
     if kind == _LONG_NAME:
@@ -198,7 +202,7 @@ def _pax_records(data: bytes) -> Iterator[tuple[bytes, bytes]]:
         record = data[position + len(digits) + 1 : position + length]
         key, equals, value = record.partition(b"=")
         if not equals or not record.endswith(b"\n") or position + length > len(data):
-            raise InvalidArgument("the archive has a broken extended (pax) header")
+            raise InvalidArgument("invalid archive: malformed pax header")
         yield key, value[:-1]
         position += length
 
@@ -209,7 +213,7 @@ def _parse_entry(header: bytes, records: dict[bytes, bytes]) -> TarEntry:
     if kind == FILE and header[156:157] == _OLD_FILE and name.endswith("/"):
         kind = DIRECTORY  # pre-ustar convention
     if kind not in _SUPPORTED_TYPES:
-        raise InvalidArgument(f"the archive's entry {name!r} has the type {kind!r}, which is not supported")
+        raise InvalidArgument(f"archive entry {name!r} has unsupported type {kind!r}")
     device = kind in (CHAR_DEVICE, BLOCK_DEVICE)
     return TarEntry(
         name=name,
@@ -234,17 +238,17 @@ def _header_name(header: bytes) -> bytes:
 
 def _decode_name(name: bytes) -> str:
     if len(name) > _MAX_PATH or b"\0" in name:
-        raise InvalidArgument(f"the archive has an invalid file name: {name[:60]!r}…")
+        raise InvalidArgument(f"invalid file name in archive: {name[:60]!r}…")
     return name.decode("utf-8", "surrogateescape")
 
 
 def _parse_bounded_field(records: dict[bytes, bytes], key: bytes, digits: bytes, limit: int) -> int:
     override = records.get(key)
     if override and not override.isdigit():
-        raise InvalidArgument(f"the archive's extended header has no number for {key.decode()!r}")
+        raise InvalidArgument(f"invalid archive: pax header field {key.decode()!r} is not a number")
     value = int(override) if override else _parse_number(digits)
     if not 0 <= value <= limit:
-        raise InvalidArgument(f"the archive has an impossible {key.decode()}: {value}")
+        raise InvalidArgument(f"invalid archive: {key.decode()} {value} is out of range")
     return value
 
 
@@ -254,7 +258,7 @@ def _parse_mtime(records: dict[bytes, bytes], digits: bytes) -> float:
     except ValueError:
         value = math.nan
     if math.isnan(value):
-        raise InvalidArgument("the archive's extended header has no number for 'mtime'")
+        raise InvalidArgument("invalid archive: pax header field 'mtime' is not a number")
     return min(max(value, -(1 << 33)), 1 << 34)
 
 
@@ -264,5 +268,5 @@ def _parse_xattrs(records: dict[bytes, bytes]) -> dict[str, bytes]:
         return {key[len(prefix) :].decode(): value for key, value in records.items() if key.startswith(prefix)}
     except UnicodeDecodeError as error:
         raise InvalidArgument(
-            f"the archive has an extended attribute name that is not UTF-8: {error.object[:60]!r}"
+            f"invalid archive: extended attribute name is not valid UTF-8: {error.object[:60]!r}"
         ) from None

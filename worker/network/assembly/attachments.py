@@ -85,7 +85,9 @@ class ClusterAttachments:
                         spec.container_id, endpoint.network_id, addresses, endpoint.dns_names
                     )
                 except ShoalError as error:
-                    log.warning("other nodes keep a container's old name", container=spec.name, error=str(error))
+                    log.warning(
+                        "failed to publish new container name to other nodes", container=spec.name, error=str(error)
+                    )
 
     async def run(self) -> None:
         """Retry failed detaches forever. Until a detach succeeds, other nodes still resolve the removed container."""
@@ -104,7 +106,7 @@ class ClusterAttachments:
             except Unavailable:
                 return
             except ShoalError as error:
-                log.warning("an address on a network could not be released", container=pair[0], error=str(error))
+                log.warning("failed to release network address", container=pair[0], error=str(error))
             self._pending_detaches.discard(pair)
 
     async def detach(self, container_id: str, network_id: str) -> None:
@@ -116,7 +118,7 @@ class ClusterAttachments:
         try:
             await self._control_plane.detach(container_id, network_id)
         except ShoalError as error:
-            log.info("an address on a network is released later", container=container_id, error=str(error))
+            log.info("failed to release network address, will retry", container=container_id, error=str(error))
             self._pending_detaches.add((container_id, network_id))
             self._retry_needed.set()
 

@@ -70,7 +70,7 @@ class ClusterNetworkManager:
     async def ensure_network(self, model: Network, *, patient: bool = False) -> None:
         """Register the network. Its bridge is created with the first sandbox. Idempotent.
 
-        If `patient` is set, first wait for a deleted cluster network that still holds the subnet to be removed. Raises Conflict
+        If `wait` is set, first wait for a deleted cluster network that still holds the subnet to be removed. Raises Conflict
         if a subnet is in use, and Forbidden if the network has changed while sandboxes are attached.
         """
         async with self._networks_changed:
@@ -97,10 +97,12 @@ class ClusterNetworkManager:
         if existing:
             await self._lifecycle.remove(existing)
         if other := self._find_overlapping(model):
-            state = "removed, but its containers have not ended yet" if other.cluster else "this node's own: remove it"
-            message = (
-                f"the subnet of the cluster's network {model.spec.name} is in use: network {other.name} is {state}"
+            state = (
+                "being removed but still has running containers"
+                if other.cluster
+                else "local to this node and must be removed first"
             )
+            message = f"subnet of swarm network {model.spec.name} is in use: network {other.name} is {state}"
             raise Conflict(message, ("network", model.id))
         await self._lifecycle.add(LiveNetwork(model, cluster=True))
 
@@ -183,7 +185,6 @@ class ClusterNetworkManager:
 
 
 def _uses_ingress(endpoint: ServiceEndpoint) -> bool:
-    """Return whether the service is reachable from every node through the ingress network."""
     return bool(endpoint.ports or endpoint.web)
 
 

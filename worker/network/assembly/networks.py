@@ -158,7 +158,7 @@ class LocalNetworks:
         return next(users, "") or self._cluster.describe_port_owner(protocol, port)
 
     def _describe_port_owner(self, protocol: str, port: int) -> str:
-        web = "the web addresses of services" if protocol == "tcp" and self.web.is_listening_on(port) else ""
+        web = "the web proxy" if protocol == "tcp" and self.web.is_listening_on(port) else ""
         return self._describe_port_publisher(protocol, port) or web
 
     def _yield_proxy_port(self, protocol: str, port: int) -> bool:
@@ -172,14 +172,14 @@ class LocalNetworks:
         self._records.create_directories()
         await self._dns.resolver.adopt()
         loops: tuple[tuple[Callable[[], Awaitable[None]], str], ...] = (
-            (self._vips.run, "service addresses"),
+            (self._vips.run, "service VIPs"),
             (partial(self._wireguard.run, self._sync_encrypted_networks), "encryption"),
             (self._dns.resolver.run, "resolver"),
             (self.doctor.run, "network doctor"),
-            (self._relays.run, "relay of published ports"),
-            (self.web.run, "proxy of web addresses"),
-            *([(self._access_log.run, "log of web addresses")] if self._access_log else []),
-            (self._attachments.run, "places to give back"),
+            (self._relays.run, "published port relay"),
+            (self.web.run, "web proxy"),
+            *([(self._access_log.run, "web access log")] if self._access_log else []),
+            (self._attachments.run, "network detach retries"),
         )
         for work, name in loops:
             self._stack.callback(group.create_task(supervise(name, work), name=name).cancel)
@@ -223,7 +223,7 @@ class LocalNetworks:
         if live.predefined:
             raise Forbidden(f"{live.name} is a pre-defined network and cannot be removed", ("network", live.name))
         if live.cluster:
-            raise Forbidden(f"network {live.name} belongs to the cluster: remove it there", ("network", live.name))
+            raise Forbidden(f"network {live.name} is a swarm network: remove it on a manager", ("network", live.name))
         await self._lifecycle.remove(live)
         self._publish_event("destroy", live)
 
@@ -239,7 +239,7 @@ class LocalNetworks:
 
     async def open(self, spec: SandboxSpec) -> Sandbox:
         if self._sandboxes.describe(spec.container_id) is not None:
-            raise Conflict(f"container {spec.name} has an open sandbox already", ("container", spec.container_id))
+            raise Conflict(f"container {spec.name} already has a network sandbox", ("container", spec.container_id))
         try:
             sandbox = await self._sandboxes.open(spec if spec.assigned else await self._resolve_attachments(spec))
         except BaseException:
@@ -270,10 +270,7 @@ class LocalNetworks:
         return settings
 
     async def _resolve_attachments(self, spec: SandboxSpec) -> SandboxSpec:
-        """Return the spec with addresses from the control plane.
-
-        Attachments are sequential, so a failure can be rolled back completely.
-        """
+        """Return the spec with addresses from the control plane. Attaches sequentially, so a failure can be fully rolled back."""
         resolved = [await self._attachments.attach(spec, attachment) for attachment in spec.attachments]
         return msgspec.structs.replace(spec, attachments=tuple(resolved))
 
@@ -292,13 +289,13 @@ class LocalNetworks:
         """
         idle = any(network.cluster and not network.endpoints for network in networks)
         if idle and self._needed_networks is not None and self._group is not None:
-            self._group.create_task(self._try_remove_unused(self._needed_networks), name="networks that were left")
+            self._group.create_task(self._try_remove_unused(self._needed_networks), name="remove unused networks")
 
     async def _try_remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
         try:
             await self.remove_unused(needed)
         except (ShoalError, OSError) as error:
-            log.warning("an unused network could not be removed yet", error=str(error))
+            log.warning("failed to remove unused network", error=str(error))
 
     def sandbox(self, container_id: str) -> Sandbox | None:
         return self._sandboxes.describe(container_id)
@@ -312,14 +309,16 @@ class LocalNetworks:
         """Open an unconnected TCP socket in the container's namespace, for the IP version of `address`. Raises NotFound."""
         sandbox = self.sandbox(container_id)
         if sandbox is None:
-            raise NotFound("the container has no network")
+            raise NotFound(f"container {container_id[:12]} has no network sandbox")
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         create = partial(namespaces.run_in, sandbox.path, partial(socket.socket, family))
         return await self._threads.run(create, undo=socket.socket.close)
 
     def rename(self, container_id: str, name: str) -> None:
         if (record := self._sandboxes.rename(container_id, name)) is not None and self._group is not None:
-            self._group.create_task(self._attachments.rename(record.spec, record.endpoints), name="new name of a guest")
+            self._group.create_task(
+                self._attachments.rename(record.spec, record.endpoints), name="publish container name"
+            )
 
     def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
         self._sandboxes.set_links(container_id, links)
@@ -343,7 +342,7 @@ class LocalNetworks:
         try:
             await self._bridges.set_up(network, recovering=True)
         except InvalidArgument as error:
-            log.warning("a macvlan network is without its parent", network=network.name, error=error.message)
+            log.warning("failed to recover macvlan network", network=network.name, error=error.message)
 
     @property
     def conflicting_ports(self) -> Sequence[str]:
@@ -441,7 +440,7 @@ class LocalNetworks:
         for other in self._catalog:
             if other.mode == "bridge" and other.options.interface == network.options.interface:
                 raise Conflict(
-                    f"network {other.name} uses the bridge {other.options.interface} already", ("network", other.id)
+                    f"bridge {other.options.interface} is already in use by network {other.name}", ("network", other.id)
                 )
 
     def _publish_event(self, action: str, network: LiveNetwork, container_id: str = "") -> None:
@@ -452,7 +451,6 @@ class LocalNetworks:
 
 
 def _network_without_ipam(spec: NetworkSpec) -> Network:
-    """Build a network without IPAM pools, for the host and none drivers."""
     now = datetime.now(UTC)
     ipam = IPAM(driver="default", config=[])
     return Network(id=hex_id(), created_at=now, updated_at=now, spec=spec, ipam=ipam)

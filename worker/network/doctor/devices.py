@@ -69,7 +69,7 @@ class DeviceChecks:
         if (tunnel := desired.tunnel) is None:
             return {}
         details = (
-            f"number {tunnel.vni} at port {tunnel.port} {_describe_source(tunnel.local, tunnel.link)}",
+            f"VNI {tunnel.vni} on port {tunnel.port} {_describe_source(tunnel.local, tunnel.link)}",
             f"MTU {tunnel.mtu}, up, on bridge {network.options.interface}",
         )
         return {
@@ -93,7 +93,7 @@ class DeviceChecks:
                 for link in rtnl.list_links(sock)
                 if link.alias.startswith(self._alias_prefix) and link.name not in expected
             ]
-        return {Resource("", f"{link.kind} {link.name}"): f"of {link.alias}" for link in orphans}
+        return {Resource("", f"{link.kind} {link.name}"): f"left over from {link.alias}" for link in orphans}
 
     async def _remove_orphans(self) -> None:
         for orphan in await self._threads.run(self._find_orphans):
@@ -146,7 +146,7 @@ def _read_tunnel(network: LiveNetwork) -> Facts:
         master = rtnl.link_names(sock).get(link.master, "none")
     _, vni, port, local, parent = device
     details = (
-        f"number {vni} at port {port} {_describe_source(local, parent)}",
+        f"VNI {vni} on port {port} {_describe_source(local, parent)}",
         f"MTU {link.mtu}, {'up' if link.up else 'down'}, on bridge {master}",
     )
     return {Resource(network.name, f"tunnel {name}"): ", ".join(details), **_forwarding_facts(network, entries)}
@@ -161,8 +161,8 @@ def _describe_source(local: str, link: int) -> str:
 def _forwarding_facts(network: LiveNetwork, entries: ForwardingEntries) -> Facts:
     name = overlays.tunnel_name(network)
     fdb = {
-        f"forwarding entry of {mac} in {name}": f"to {host}" if host else "known to the tunnel without its bridge"
+        f"forwarding entry of {mac} in {name}": f"to {host}" if host else "present on the tunnel but not on its bridge"
         for mac, host in entries.fdb.items()
     }
-    neighbors = {f"neighbour entry of {ip} in {name}": mac for ip, mac in entries.neighbours.items()}
+    neighbors = {f"neighbor entry of {ip} in {name}": mac for ip, mac in entries.neighbours.items()}
     return {Resource(network.name, subject): state for subject, state in (fdb | neighbors).items()}

@@ -21,7 +21,7 @@ from worker.network.sandbox.sandboxes import Sandboxes
 
 Facts = dict[Resource, str]
 QUERY_ATTEMPTS, QUERY_TIMEOUT = 4, 1.0  # timeout in seconds; a busy host responds slowly
-_IN_SYNC, _OUT_OF_SYNC = "as they were told", "other than they were told"
+_IN_SYNC, _OUT_OF_SYNC = "in sync", "out of sync"
 
 
 class DnsChecks:
@@ -72,7 +72,7 @@ class DnsChecks:
 
     def _records_resource(self, network_id: str) -> Resource:
         network = self._catalog.get(network_id)
-        return Resource(network.name if network else "", f"the names of network {network_id} in the resolver")
+        return Resource(network.name if network else "", f"DNS zone of network {network_id}")
 
     def _desired_own_record(self, record: SandboxRecord, network: LiveNetwork, endpoint: Endpoint) -> Facts | None:
         """Expect the container's name to resolve to its own address. A shared name may also return other addresses."""
@@ -82,7 +82,7 @@ class DnsChecks:
 
 
 def _own_record_resource(record: SandboxRecord, network: LiveNetwork, endpoint: Endpoint) -> Resource:
-    return Resource(network.name, f"the address of {endpoint.dns_names[0]} as container {record.spec.name} is told it")
+    return Resource(network.name, f"DNS record for {endpoint.dns_names[0]} in container {record.spec.name}")
 
 
 def _own_address(endpoint: Endpoint) -> str:
@@ -104,6 +104,6 @@ def _query_own_name(resource: Resource, endpoint: Endpoint, network: LiveNetwork
                 return {
                     resource: _own_address(endpoint)
                     if expected in response
-                    else f"another one (rcode {wire.rcode(response)})"
+                    else f"incorrect (rcode {wire.rcode(response)})"
                 }
     return {}

@@ -42,7 +42,7 @@ class NetworkDoctor:
         self._sources = sources
         self._verified_tables: dict[str, tuple[int, NftTable]] = {}  # last matching (generation, table)
         self.comparison_count = 0
-        self.repairs: Counter[str] = Counter()  # by the first word of the check's name
+        self.repairs: Counter[str] = Counter()  # by the first word of the check's name, which is a metric label value
         self._unrepaired: dict[str, int] = {}  # unrepaired differences, by check name
 
     @property
@@ -51,10 +51,7 @@ class NetworkDoctor:
         return sum(self._unrepaired.values())
 
     async def run_checks(self, networks: Collection[str] | None = None, *, repair: bool = False) -> list[Difference]:
-        """Return the differences, including repaired ones, for the networks with these IDs, or for the whole node if None.
-
-        Cached results are discarded first.
-        """
+        """Return the differences, including repaired ones, for these network IDs, or the whole node if None. Bypasses the cache."""
         self._verified_tables.clear()
         checks = [c for c in self._current_checks() if networks is None or c.networks & set(networks)]
         if repair:  # sequential: a port needs its bridge repaired first
@@ -105,7 +102,7 @@ class NetworkDoctor:
             if repair:
                 self._unrepaired[check.name] = 1
             resource = Resource("", check.name)
-            return [make_difference(resource, f"{check.name} cannot be examined: {error}")]
+            return [make_difference(resource, f"failed to check {check.name}: {error}")]
         self._unrepaired[check.name] = len(remaining)
         self._record_repairs(check, {resource: text for resource, text in drift.items() if resource not in remaining})
         return [make_difference(resource, text, repaired=resource not in remaining) for resource, text in drift.items()]
@@ -113,9 +110,9 @@ class NetworkDoctor:
     def _record_repairs(self, check: Check, repaired: dict[Resource, str]) -> None:
         self.repairs[check.name.split()[0]] += len(repaired)
         for resource, text in [*repaired.items()][:MAX_LOGGED_DIFFERENCES]:
-            log.warning("the network was repaired", network=resource.network, difference=text)
+            log.warning("repaired network drift", network=resource.network, difference=text)
         if len(repaired) > MAX_LOGGED_DIFFERENCES:
-            log.warning("the network was repaired", check=check.name, more=len(repaired) - MAX_LOGGED_DIFFERENCES)
+            log.warning("repaired network drift", check=check.name, more=len(repaired) - MAX_LOGGED_DIFFERENCES)
 
     async def _confirmed_differences(self, check: Check) -> dict[Resource, str]:
         """Return the differences that persist over two comparisons, or over more while the desired state keeps changing."""

@@ -63,9 +63,9 @@ def _device_facts(
         "up" if up else "down",
         f"MTU {mtu}",
         f"UDP port {config.port}",
-        "with this node's key" if owned else "with another key",
+        "with this node's key" if owned else "with a different key",
     )
-    peers = {f"peer {key} of {name}": f"allowed {remote.allowed}" for key, remote in config.remotes.items()}
+    peers = {f"peer {key} of {name}": f"set to allowed IPs {remote.allowed}" for key, remote in config.remotes.items()}
     local = {f"address {address} of {name}": PRESENT for address in addresses}
     facts = {f"device {name}": ", ".join(details), **local, **peers}
     return {Resource("", subject): state for subject, state in facts.items()}

@@ -57,7 +57,9 @@ class FlowChecks:
 
     def _read_stale_flows(self, owner: str) -> Facts:
         return {
-            Resource(network.name, f"UDP flow to {address} in the connection table of {owner}"): "to nobody"
+            Resource(
+                network.name, f"UDP flow to {address} in the conntrack table of {owner}"
+            ): "routed to an unassigned address"
             for network, address in self._stale_addresses()
         }
 

@@ -59,7 +59,6 @@ class BlockingChain(msgspec.Struct, frozen=True):
 
 
 def parse_blocking_chains(listing: str) -> Iterator[BlockingChain]:
-    """Yield the blocking chains in the nft listing of one table."""
     family, table, chain, current = "", "", "", ""
     verdicts: dict[str, str] = {}  # default verdict of each base chain
     rules = []
@@ -89,7 +88,7 @@ class ForeignFirewallChecks:
         for network in self._catalog:
             if network.mode == "bridge" and network.index and not network.rules.internal:
                 yield Check(
-                    name=f"other firewalls around {network.options.interface}",
+                    name=f"other firewalls on {network.options.interface}",
                     networks=frozenset({network.id}),
                     wanted=dict,
                     read=partial(_read_blocking_facts, network.name, network.rules),
@@ -100,7 +99,7 @@ class ForeignFirewallChecks:
 
 def _read_blocking_facts(name: str, network: BridgeRules) -> Facts:
     subject = FORWARDING_BLOCKED + " in chain {0.chain} of table {0.family} {0.table}"
-    hint = "another program's, and `{}` lets containers through"
+    hint = "set by another firewall; run `{}` to allow container traffic"
     return {
         Resource(name, subject.format(chain)): hint.format(chain.fix_command(network.interface))
         for chain in _load_blocking_chains(os.stat("/proc/thread-self/ns/net").st_ino, ruleset_generation())

@@ -127,7 +127,7 @@ class InterfaceChecks:
         """Return facts for the default routes through interfaces that Shoal created."""
         by_interface = {spec.endpoint.interface: spec for spec in specs}
         return {
-            self._resource(by_interface[r.interface], f"default route by {r.gateway} of container {name}"): r.interface
+            self._resource(by_interface[r.interface], f"default route via {r.gateway} of container {name}"): r.interface
             for r in routes
             if r.interface in by_interface
         }

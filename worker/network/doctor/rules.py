@@ -18,7 +18,7 @@ from worker.network.services.vips import VipBalancer
 
 
 def _return_path_facts(resource: Resource, *, right: bool) -> Facts:
-    return {resource: "led back to whom it came from" if right else "not"} if return_path.is_supported() else {}
+    return {resource: "installed" if right else "missing"} if return_path.is_supported() else {}
 
 
 class RuleChecks:
@@ -48,7 +48,7 @@ class RuleChecks:
         yield Check(name=f"table {self._table}", wanted=self._desired_host_table, repair=self.rebuild)
         yield Check(name="table of service ports", wanted=self._ingress.desired_table, repair=self._ingress.repair)
         yield Check(
-            name="table of what containers may send",
+            name="table of anti-spoofing rules",
             wanted=self._anti_spoofing.desired_table,
             repair=self._anti_spoofing.repair,
         )
@@ -56,7 +56,7 @@ class RuleChecks:
         for container_id, path in self._vips.sandbox_namespaces():
             record = self._sandboxes.get_record(container_id)
             yield Check(
-                name=f"service addresses of container {record.spec.name}",
+                name=f"service VIPs of container {record.spec.name}",
                 networks=frozenset(endpoint.network_id for endpoint in record.endpoints),
                 namespace=path,
                 wanted=partial(self._vips.desired_table, container_id, f"container {record.spec.name}"),
@@ -65,7 +65,7 @@ class RuleChecks:
 
     def _return_path_checks(self) -> Iterator[Check]:
         for record, path, interface in self._sandboxes.ingress_sandboxes():
-            resource = Resource("", f"the way back to clients of container {record.spec.name}")
+            resource = Resource("", f"the ingress return path of container {record.spec.name}")
             yield Check(
                 name=resource.what,
                 networks=frozenset(endpoint.network_id for endpoint in record.endpoints),
@@ -78,7 +78,6 @@ class RuleChecks:
             )
 
     async def rebuild(self) -> None:
-        """Replace the host's table with the desired rules."""
         self._firewall.rebuild(self._bridge_rules(), self._publisher.active_forwards())
         await self._publisher.flush_misrouted_flows()
 

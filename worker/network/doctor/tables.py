@@ -41,7 +41,6 @@ def read_facts(table: NftTable) -> Facts:
 
 
 def existence_facts(table: NftTable) -> Facts:
-    """Return only the fact that the table exists."""
     return {Resource("", _describe_table(table)): PRESENT}
 
 

@@ -80,7 +80,6 @@ class _SetElement(NamedTuple):
 
 
 def element_commands(name: str, endpoints: Iterable[Endpoint]) -> str:
-    """Return the commands that add the endpoints' addresses to the table."""
     sets: dict[str, list[str]] = {}
     for element in _endpoint_elements(endpoints):
         sets.setdefault(element.set, []).append(element.text)
@@ -120,10 +119,7 @@ def _ipv6_addresses(endpoint: Endpoint) -> list[IPv6Address]:
 
 
 class AntiSpoofing:
-    """Maintains the anti-spoofing table, with one transaction per call.
-
-    If the kernel lacks nftables support for bridges, it logs an error and does nothing.
-    """
+    """Maintains the anti-spoofing table, one transaction per call. Does nothing if the kernel lacks nftables bridge support."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -140,7 +136,7 @@ class AntiSpoofing:
             self._nft.apply(f"table bridge {self._name}\n")
         except NftError as error:
             self._supported = False
-            log.error("containers can use the addresses of others: this kernel cannot prevent it", error=str(error))
+            log.error("anti-spoofing disabled: not supported by this kernel", error=str(error))
             return
         self._nft.apply(self._full_script())
 
@@ -163,7 +159,7 @@ class AntiSpoofing:
         try:
             self._socket.send_batch(nf.SUBSYSTEM, *messages)
         except OSError as error:
-            raise NftError(f"the table bridge {self._name} cannot be changed: {error.strerror}") from None
+            raise NftError(f"failed to update nftables table bridge {self._name}: {error.strerror}") from None
 
     def desired_table(self) -> NftTable | None:
         """Return the desired table, or None if the kernel does not support it."""

@@ -115,7 +115,6 @@ table inet {name} {{
 
 
 def network_elements(name: str, rules: BridgeRules, verb: str = "add") -> str:
-    """Return the commands that add or delete one network's set elements."""
     interface = f'"{rules.interface}"'
     lines = [_element_command(verb, name, "bridges", [interface])]
     if rules.internal:
@@ -129,7 +128,6 @@ def network_elements(name: str, rules: BridgeRules, verb: str = "add") -> str:
 
 
 def port_elements(name: str, ports: Iterable[PortForward], verb: str = "add") -> str:
-    """Return the commands that add or delete port forwards."""
     maps: dict[str, list[str]] = {}
     for port in ports:
         key = f"{port.protocol} . {port.host_port}"
@@ -170,7 +168,6 @@ class Firewall:
         self._listening_ports: frozenset[int] = frozenset()
 
     def full_script(self, networks: Iterable[BridgeRules], ports: Iterable[PortForward]) -> str:
-        """Return the script for the complete table with these networks and ports."""
         elements = "".join(network_elements(self._name, rules) for rules in networks)
         elements += host_elements(self._name, self._data_paths) + _element_command(
             "add", self._name, "served", _port_strings(self._listening_ports)

@@ -17,10 +17,7 @@ MAX_DATAGRAM_SIZE = 65535  # bytes
 
 
 class UdpLoopbackRelay:
-    """Relays the UDP port that `holder` reserves on all addresses.
-
-    Datagrams for other addresses reach `holder`, which never reads them.
-    """
+    """Relays the UDP port that `holder` reserves. Datagrams for addresses other than [::1] reach `holder` and are never read."""
 
     def __init__(self, holder: socket.socket, port: int) -> None:
         self._loop = asyncio.get_running_loop()

@@ -61,7 +61,6 @@ class PortPublisher:
             self._ports.release(port.protocol, _bind_addresses(port), port.host_port)
 
     def active_forwards(self) -> list[PortForward]:
-        """Return all active port forwards."""
         return sorted(self._active_forwards, key=repr)
 
     def restore_forwards(self, forwards: Iterable[PortForward]) -> None:
@@ -132,7 +131,7 @@ def _normalize_host_ip(text: str) -> str:
     try:
         return str(ip_address(text)) if text else ""
     except ValueError:
-        raise InvalidArgument(f"invalid host address {text!r} of a published port: an IP address is needed") from None
+        raise InvalidArgument(f"invalid host address {text!r} for published port: must be an IP address") from None
 
 
 def _ip_versions(host_ip: str) -> tuple[int, ...]:

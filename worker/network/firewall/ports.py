@@ -21,15 +21,16 @@ _SOCKET_TYPES = {
     "sctp": (socket.SOCK_STREAM, socket.IPPROTO_SCTP),
 }
 WILDCARD_ADDRESSES = {4: "0.0.0.0", 6: "::"}
-_USED_BY_SHOAL_HINT = " to another container or service: `shoal ps` and `shoal service ls` show which"
-_USED_BY_OTHER_HINT = " to another program of this machine: `ss -lntup` shows which"
+_USED_BY_SHOAL_HINT = " to another container or service: find it with `shoal ps` or `shoal service ls`"
+_USED_BY_OTHER_HINT = " to another process on this host: find it with `ss -lntup`"
 _EPHEMERAL_ATTEMPTS = 20  # attempts to find a port that is free on all addresses
 
 
 class HostPorts:
     """Tracks the ports that this daemon publishes and the sockets that reserve them.
-    The first callback describes a port's owner, such as "container web", or returns "" if unknown. The second makes the daemon's
-    own listener give up a port and returns whether it did.
+
+    `describe_owner` returns a port's owner, such as "container web", or "" if unknown. `yield_port` makes the daemon's own listener
+    release a port and returns whether it did.
     """
 
     def __init__(self, user: Callable[[str, int], str], yielded: Callable[[str, int], bool]) -> None:
@@ -88,7 +89,6 @@ class HostPorts:
         return port
 
     def try_reserve(self, protocol: str, addresses: Iterable[str], port: int) -> bool:
-        """Reserve the port if it is free, and return whether that succeeded."""
         try:
             self._reserve_all(protocol, [*addresses], port)
         except ShoalError:
@@ -157,10 +157,12 @@ def _candidate_ports(port: int, last: int) -> Iterable[int]:
 def check_mapping(mapping: PortMapping) -> None:
     """Validate the protocol and port numbers. Raises InvalidArgument or Unsupported."""
     if mapping.protocol not in _SOCKET_TYPES:
-        raise Unsupported(f"protocol {mapping.protocol!r} cannot be published: tcp, udp and sctp can")
+        raise Unsupported(f"cannot publish protocol {mapping.protocol!r}: use tcp, udp or sctp")
     in_range = 0 <= mapping.host_port < 65536 and 0 <= mapping.last_host_port < 65536
     if not 0 < mapping.container_port < 65536 or not in_range:
-        raise InvalidArgument(f"invalid port mapping {mapping.host_port}:{mapping.container_port}: ports end at 65535")
+        raise InvalidArgument(
+            f"invalid port mapping {mapping.host_port}:{mapping.container_port}: ports must be between 1 and 65535"
+        )
 
 
 def _bind(protocol: str, address: str, port: int) -> socket.socket | None:
@@ -195,8 +197,8 @@ def _translate_bind_error(error: OSError, address: str, port: int) -> ShoalError
     if error.errno == errno.EADDRINUSE:
         return _port_in_use_error(address, port, _USED_BY_OTHER_HINT)
     if error.errno == errno.EADDRNOTAVAIL:
-        return InvalidArgument(f"cannot publish port {port} at {address}: this host does not have that address")
-    return Forbidden(f"cannot publish port {port} at {address}: {error.strerror}")
+        return InvalidArgument(f"cannot publish port {port} on {address}: the address is not assigned to this host")
+    return Forbidden(f"cannot publish port {port} on {address}: {error.strerror}")
 
 
 class _PortInUse(ShoalError):

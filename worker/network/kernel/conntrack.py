@@ -136,7 +136,6 @@ def _tuple_filter(direction: int, pattern: bytes, flags: int) -> bytes:
 
 
 def _reply_source(family: int, flow: Flow) -> bytes | None:
-    """Return the source address of the flow's reply direction."""
     return _tuple_address(flow, family, _TUPLE_REPLY, 0)
 
 

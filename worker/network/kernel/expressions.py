@@ -41,7 +41,6 @@ _RULE_ATTRIBUTES = (2, 4)  # chain, expressions
 
 
 def append_rule(family: int, table: str, chain: str, *expressions: bytes) -> Message:
-    """Build a message for `NetlinkSocket.send_batch` that appends a rule to a chain."""
     body = (
         struct.pack(">BBH", family, 0, 0)
         + string_attribute(1, table)
@@ -52,10 +51,7 @@ def append_rule(family: int, table: str, chain: str, *expressions: bytes) -> Mes
 
 
 def new_element(family: int, table: str, name: str, key: Sequence[bytes], value: bytes = b"") -> Message:
-    """Build a message for `NetlinkSocket.send_batch` that adds an element to a set, or to a map if `value` is given.
-
-    `key` holds the parts of a concatenated key.
-    """
+    """Build a message that adds an element to a set, or to a map if `value` is given. `key` holds a concatenated key's parts."""
     data = (nested(2, attribute(1, value)),) if value else ()
     return Message(_NEW_ELEMENT, _element_body(family, table, name, key, *data), CREATE)
 

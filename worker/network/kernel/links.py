@@ -31,7 +31,6 @@ def host_namespace() -> Path:
 
 
 def enable_forwarding(*, ipv6: bool) -> None:
-    """Enable IP forwarding on the host. Idempotent."""
     for name, value in FORWARDING_SYSCTLS.items():
         with suppress(FileNotFoundError):
             set_sysctl(name, value)
@@ -77,7 +76,7 @@ def ensure_bridge(spec: BridgeSpec) -> int:
         link = rtnl.get_link(sock, spec.name)
         if link and (spec.fresh or link.kind != "bridge"):
             raise Conflict(
-                f"interface {spec.name!r} exists already: choose another bridge name, or remove it",
+                f"interface {spec.name!r} already exists: remove it or choose a different bridge name",
                 ("interface", spec.name),
             )
         if not link:
@@ -119,7 +118,8 @@ def get_index_and_mtu(name: str) -> tuple[int, int]:
         link = rtnl.get_link(sock, name)
     if link is None:
         raise InvalidArgument(
-            f"there is no interface {name!r} on this host: create it first, or name another parent", ("interface", name)
+            f"interface {name!r} does not exist on this host: create it or specify a different parent",
+            ("interface", name),
         )
     return link.index, link.mtu
 

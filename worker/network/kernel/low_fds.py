@@ -63,7 +63,6 @@ class LowFdPool:
         os.close(self._null)
 
     def _refill(self) -> None:
-        """Top up the reserve from the free low descriptors."""
         while len(self._reserved) < self._count and (fd := self._reserve_lowest()) is not None:
             self._reserved.append(fd)
 
@@ -71,7 +70,7 @@ class LowFdPool:
         """Free a low descriptor and return its number, which the next opened file will get."""
         if (fd := self._reserve_lowest()) is None:
             if not self._reserved:
-                raise OSError(errno.EMFILE, f"no file number below {FD_SETSIZE} is free")
+                raise OSError(errno.EMFILE, f"no free file descriptor below {FD_SETSIZE}")
             fd = self._reserved.pop()
         _libc.close(fd)
         return fd

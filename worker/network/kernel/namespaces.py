@@ -38,7 +38,7 @@ class NamespaceThreads:
     ) -> T:
         """Run `function` in a thread. If the caller is canceled, still wait for it to finish and pass its result to `undo`.
 
-        `in_line` runs it on a single serial thread. Use this for many short system calls that wait only for the kernel's RTNL
+        `serial` runs it on a single shared thread. Use this for many short system calls that wait only for the kernel's RTNL
         lock: parallel threads would hand over the GIL on every call, which costs more than the calls themselves.
         """
         future = asyncio.get_running_loop().run_in_executor(self._serial_pool if in_line else self._pool, function)
@@ -56,9 +56,9 @@ class NamespaceThreads:
 
 
 def create(path: Path, inside: Callable[[], T], users: str = "") -> T:
-    """Create a namespace, pin it at `path`, and return the result of calling `inside` in it. Call only from a pool thread.
+    """Create a namespace, pin it at `path`, and return the result of `function` run in it. Call only from a pool thread.
 
-    `path` must not exist. If `users` is given, that user namespace owns the new namespace.
+    `path` must not exist. If `user_namespace` is given, it owns the new namespace.
     """
     path.touch(mode=0o444, exist_ok=False)
     if users:

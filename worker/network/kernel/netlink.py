@@ -35,7 +35,6 @@ _MAX_MESSAGES_PER_WRITE = 200  # more acks would overflow a default-size socket 
 
 
 def attribute(kind: int, data: bytes) -> bytes:
-    """Encode one attribute, padded to a multiple of four bytes."""
     length = 4 + len(data)
     return _ATTRIBUTE.pack(length, kind) + data + b"\0" * (-length % 4)
 
@@ -144,10 +143,7 @@ class NetlinkSocket:
             raise OSError(errors[0], os.strerror(errors[0]))
 
     def _read_batch_errors(self) -> Iterator[int]:
-        """Yield the errno of each failed message in a batch.
-
-        The kernel processes a batch synchronously, so all errors are already queued.
-        """
+        """Yield the errno of each failed message. The kernel processes a batch synchronously, so all errors are already queued."""
         while True:
             try:
                 replies = self._receive(socket.MSG_DONTWAIT)
@@ -159,7 +155,6 @@ class NetlinkSocket:
                     raise
 
     def dump(self, message: Message) -> Iterator[bytes]:
-        """Send a dump request and yield the payload of each response."""
         self._socket.send(message.pack(0, REQUEST | DUMP))
         while True:
             for kind, payload in self._receive():
@@ -178,7 +173,7 @@ class NetlinkSocket:
                 code = -struct.unpack_from("=i", payload)[0]
                 raise OSError(code, os.strerror(code))
             return payload
-        raise OSError("netlink gave no answer")
+        raise OSError("empty netlink response")
 
     def _receive(self, flags: int = 0) -> Iterator[tuple[int, bytes]]:
         data, offset = self._socket.recv(_RECEIVE_SIZE, flags), 0

@@ -170,7 +170,6 @@ def set_up(index: int) -> Message:
 
 
 def set_up_port(name: str, master: int = 0) -> Message:
-    """Bring a port up and, if `master` is given, attach it to that bridge."""
     body = _ifinfo(flags=_UP, change=_UP) + string_attribute(_IFLA_IFNAME, name)
     return Message(_SETLINK, body + (u32(_IFLA_MASTER, master) if master else b""))
 
@@ -190,10 +189,7 @@ def delete_link(name: str) -> Message:
 
 
 def new_address(index: int, address: Interface) -> Message:
-    """Add an address.
-
-    Idempotent. IPv6 duplicate address detection is skipped: addresses are unique, and it would delay container starts.
-    """
+    """Add an address, idempotently. Skips IPv6 duplicate address detection: addresses are unique, and it would delay starts."""
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
     flags = _NODAD if address.version == 6 else 0
     body = struct.pack("=BBBBi", family, address.network.prefixlen, flags, 0, index)
@@ -210,7 +206,6 @@ def delete_address(index: int, address: Interface) -> Message:
 
 
 def replace_default_route(gateway: Address, index: int) -> Message:
-    """Replace the default route for the gateway's address family."""
     family = socket.AF_INET if gateway.version == 4 else socket.AF_INET6
     body = struct.pack("=BBBBBBBBI", family, 0, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
     return Message(_NEWROUTE, body + attribute(5, gateway.packed) + u32(4, index), CREATE | REPLACE)
@@ -318,7 +313,6 @@ def default_routes(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
 
 
 def link_names(sock: NetlinkSocket) -> dict[int, str]:
-    """Return the name of each link by index."""
     return {link.index: link.name for link in list_links(sock)}
 
 

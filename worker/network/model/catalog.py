@@ -27,10 +27,7 @@ class NetworkCatalog:
         return self._by_id.get(id)
 
     def find(self, reference: str) -> LiveNetwork:
-        """Find a network by ID, name or ID prefix. "default" means the default bridge.
-
-        Raises NotFound, or InvalidArgument if ambiguous.
-        """
+        """Find a network by ID, name or ID prefix ("default" is the bridge). Raises NotFound, or InvalidArgument if ambiguous."""
         name = "bridge" if reference == "default" else reference
         present = {id: network for id, network in self._by_id.items() if not network.removing}
         if match := present.get(name) or _find_by_name(name, present.values()):
@@ -43,7 +40,6 @@ class NetworkCatalog:
         return matches[0]
 
     def check_name_free(self, name: str) -> None:
-        """Raise Conflict if a network has this name."""
         if _find_by_name(name, self._by_id.values()):
             raise Conflict(f"network with name {name} already exists", ("network", name))
 

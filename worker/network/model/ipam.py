@@ -110,12 +110,12 @@ def resolve_ipam(
 ) -> IPAM:
     """Validate the requested IPAM config and complete it, so that each IP version has a subnet and each subnet has a gateway.
 
-    `pools` are "base:prefix length" strings. `taken` holds other networks' subnets. `routed` holds the host's routes, which only
+    `pools` are "base:prefix length" strings. `used` holds other networks' subnets. `routed` holds the host's routes, which only
     automatic selection avoids. Raises InvalidArgument, Forbidden (overlap) or Unavailable (pools exhausted).
     """
     spec = spec or IPAM()
     if spec.driver not in ("", "default"):
-        raise Unsupported(f"IPAM driver {spec.driver!r} is not supported: only 'default' is")
+        raise Unsupported(f"IPAM driver {spec.driver!r} is not supported: use 'default'")
     if spec.options:
         raise Unsupported(f"IPAM option {next(iter(spec.options))!r} is not supported")
     others = list(taken)
@@ -140,7 +140,6 @@ def resolve_ipam(
 
 
 def choose_subnet(pools: Sequence[str], version: int, busy: Sequence[Subnet]) -> Subnet:
-    """Return the first subnet in the pools that overlaps nothing in `busy`."""
     for text in pools:
         base, length = parse_pool(text)
         if base.version != version:
@@ -149,8 +148,8 @@ def choose_subnet(pools: Sequence[str], version: int, busy: Sequence[Subnet]) ->
             if not _overlaps(subnet, busy):
                 return subnet
     raise Unavailable(
-        f"all predefined IPv{version} address pools have been fully subnetted: give a subnet, "
-        "or add address pools to the daemon's settings"
+        f"all predefined IPv{version} address pools have been fully subnetted: specify a subnet, or add address "
+        "pools to the daemon configuration"
     )
 
 
@@ -160,9 +159,9 @@ def parse_pool(text: str) -> tuple[Subnet, int]:
         base_text, _, length_text = text.rpartition(":")
         base, length = ip_network(base_text, strict=False), int(length_text)
     except ValueError:
-        raise InvalidArgument(f"invalid address pool {text!r}: write it as 10.0.0.0/8:24") from None
+        raise InvalidArgument(f"invalid address pool {text!r}: expected CIDR:SIZE, such as 10.0.0.0/8:24") from None
     if not base.prefixlen <= length <= base.max_prefixlen:
-        raise InvalidArgument(f"invalid address pool {text!r}: /{length} subnets do not fit into {base}")
+        raise InvalidArgument(f"invalid address pool {text!r}: /{length} subnets do not fit in {base}")
     return base, length
 
 
@@ -185,7 +184,7 @@ def _normalize_pool(config: IPAMPool) -> IPAMPool:
     subnet = _parse_subnet("subnet", config.subnet)
     ip_range = _parse_subnet("ip-range", config.ip_range) if config.ip_range else None
     if ip_range and (ip_range.version != subnet.version or not ip_range.subnet_of(subnet)):  # type: ignore[arg-type]
-        raise InvalidArgument(f"invalid network config: ip-range {ip_range} is not inside the subnet {subnet}")
+        raise InvalidArgument(f"invalid network config: ip-range {ip_range} is not within subnet {subnet}")
     auxiliary = {
         name: _parse_address_in_subnet("aux-address", text, subnet) for name, text in config.auxiliary_addresses.items()
     }
@@ -202,7 +201,7 @@ def _parse_subnet(label: str, text: str) -> Subnet:
     try:
         interface = ip_interface(text)
     except ValueError:
-        raise InvalidArgument(f"invalid network config: invalid {label} {text!r}: not in CIDR form") from None
+        raise InvalidArgument(f"invalid network config: invalid {label} {text!r}: expected CIDR notation") from None
     if interface.ip != interface.network.network_address:
         raise InvalidArgument(f"invalid network config: invalid {label} {text}: it should be {interface.network}")
     return interface.network
@@ -230,7 +229,7 @@ def _default_gateway(subnet: Subnet, taken: Collection[Address]) -> str:
 def _check_subnets_given(configs: Iterable[IPAMPool]) -> None:
     for config in configs:
         if not config.subnet and (config.gateway or config.ip_range or config.auxiliary_addresses):
-            raise InvalidArgument("invalid network config: a gateway, ip-range or aux-address needs a subnet")
+            raise InvalidArgument("invalid network config: gateway, ip-range and aux-address require a subnet")
 
 
 def _check_ip_versions(configs: Iterable[IPAMPool], versions: Collection[int]) -> None:
@@ -238,12 +237,11 @@ def _check_ip_versions(configs: Iterable[IPAMPool], versions: Collection[int]) -
         version = ip_network(config.subnet).version
         if version not in versions:
             raise InvalidArgument(
-                f"invalid network config: IPv{version} is not enabled, but the subnet {config.subnet} is"
+                f"invalid network config: subnet {config.subnet} requires IPv{version}, which is not enabled"
             )
 
 
 def find_overlap(subnets: Iterable[Subnet], others: Iterable[Subnet]) -> Subnet | None:
-    """Return the first of `subnets` that overlaps any of `others`."""
     existing = list(others)
     return next((subnet for subnet in subnets if _overlaps(subnet, existing)), None)
 

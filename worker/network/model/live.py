@@ -117,7 +117,7 @@ class LiveNetwork:
         self._check_settings(settings)
         name, sysctls = parse_endpoint_options(settings.driver_opts)
         if name in taken_names:
-            raise InvalidArgument(f"two networks of container {spec.name} ask for the interface name {name!r}")
+            raise InvalidArgument(f"container {spec.name} requests interface name {name!r} on more than one network")
         allocated = self._allocate_addresses(settings.ipam_config or EndpointIPAMConfig())
         endpoint_id = hex_id()
         endpoint = Endpoint(
@@ -147,7 +147,6 @@ class LiveNetwork:
         return endpoint
 
     def rename(self, container_id: str, endpoint: Endpoint, spec: SandboxSpec) -> Endpoint:
-        """Update the endpoint's DNS names from `spec` and return the new endpoint."""
         names = container_dns_names(spec, endpoint.settings) if self.embedded_dns else []
         renamed = msgspec.structs.replace(endpoint, dns_names=names)
         self._store_endpoint(spec, renamed)
@@ -287,6 +286,5 @@ def _next_interface_name(prefix: str, taken: set[str]) -> str:
 
 
 def container_dns_names(spec: SandboxSpec, settings: EndpointSettings) -> list[str]:
-    """Return the container's distinct DNS names on a network: its name, aliases, short ID and hostname."""
     names = [spec.name, *(settings.aliases or []), spec.container_id[:12], spec.hostname]
     return list(dict.fromkeys(name for name in names if name))

@@ -60,7 +60,7 @@ def parse_bridge_options(network: Network) -> BridgeOptions:
         for name in options:
             if name not in _BRIDGE_OPTIONS and name != DEFAULT_BRIDGE:
                 raise Unsupported(
-                    f"network option {name!r} is not supported by the driver 'bridge'", ("network", network.id)
+                    f"network option {name!r} is not supported by the bridge driver", ("network", network.id)
                 )
     return BridgeOptions(
         interface=validate_interface_name(options.get(BRIDGE_NAME) or f"br-{network.id[:12]}"),
@@ -83,35 +83,34 @@ def check_spec(spec: NetworkSpec) -> None:
     if spec.driver in ("host", "null"):
         raise Forbidden(f"only one instance of {spec.driver!r} network is allowed", ("network", spec.name))
     if spec.driver == "overlay" or spec.scope == "swarm":
-        raise NotAcceptable("overlay networks are created by managers, and this node is not a swarm manager")
+        raise NotAcceptable("cannot create an overlay network: this node is not a swarm manager")
     if spec.driver not in ("", "bridge", "macvlan"):
-        raise NotFound(f"network driver {spec.driver!r} not found: known are bridge, macvlan, host, none and overlay")
+        raise NotFound(
+            f"network driver {spec.driver!r} not found: supported drivers are bridge, macvlan, host, none and overlay"
+        )
     if spec.driver == "macvlan":
         _check_macvlan(spec)
     if spec.scope not in ("", "local"):
-        raise InvalidArgument(f"invalid scope {spec.scope!r} for a network of driver 'bridge': use 'local'")
+        raise InvalidArgument(f"invalid scope {spec.scope!r} for a local network: use 'local'")
     if spec.config_only or (spec.config_from or {}).get("Network"):
         raise Unsupported("config-only networks are not supported")
     if spec.ingress:
-        raise InvalidArgument("an ingress network needs the driver 'overlay'")
+        raise InvalidArgument("an ingress network requires the overlay driver")
 
 
 def _check_macvlan(spec: NetworkSpec) -> None:
     for name in spec.options:
         if name not in (PARENT, MACVLAN_MODE, MTU_OPTION, MTU_OPTION_ALIAS):
-            raise Unsupported(f"network option {name!r} is not supported by the driver 'macvlan'")
+            raise Unsupported(f"network option {name!r} is not supported by the macvlan driver")
     if not spec.options.get(PARENT):
-        raise InvalidArgument("a macvlan network needs the host's interface that it is on: --opt parent=eth0")
+        raise InvalidArgument("a macvlan network requires a parent interface, such as --opt parent=eth0")
     validate_interface_name(spec.options[PARENT])
     if (mode := spec.options.get(MACVLAN_MODE) or "bridge") not in MACVLAN_MODES:
-        raise InvalidArgument(f"invalid macvlan mode {mode!r}: use {', '.join(MACVLAN_MODES)}")
+        raise InvalidArgument(f"invalid macvlan mode {mode!r}: must be one of {', '.join(MACVLAN_MODES)}")
 
 
 def enabled_ip_versions(spec: NetworkSpec) -> set[int]:
-    """Return the enabled IP versions.
-
-    An IPv6 subnet enables IPv6 unless it is explicitly disabled. Raises InvalidArgument if none is enabled.
-    """
+    """Return the enabled IP versions. An IPv6 subnet enables IPv6 by default. Raises InvalidArgument if none is enabled."""
     pools = spec.ipam.config if spec.ipam else ()
     ipv6 = any(":" in pool.subnet for pool in pools) if spec.enable_ipv6 is None else spec.enable_ipv6
     versions = {version for version, on in ((4, spec.enable_ipv4 is not False), (6, ipv6)) if on}
@@ -122,7 +121,9 @@ def enabled_ip_versions(spec: NetworkSpec) -> set[int]:
 
 def validate_interface_name(name: str, longest: int = 15) -> str:
     if len(name) > longest or not _INTERFACE.fullmatch(name):
-        raise InvalidArgument(f"invalid interface name {name!r}: at most {longest} of a-z, A-Z, 0-9, '_', '.', '-'")
+        raise InvalidArgument(
+            f"invalid interface name {name!r}: must be at most {longest} characters from a-z, A-Z, 0-9, '_', '.' and '-'"
+        )
     return name
 
 
@@ -143,7 +144,7 @@ def _check_link_local(text: str) -> None:
             return
     except ValueError:
         pass
-    raise InvalidArgument(f"invalid link-local IP address: {text!r}: it is one of 169.254.0.0/16 or fe80::/64")
+    raise InvalidArgument(f"invalid link-local IP address: {text!r}: must be in 169.254.0.0/16 or fe80::/64")
 
 
 def parse_link(text: str) -> tuple[str, str]:
@@ -151,7 +152,7 @@ def parse_link(text: str) -> tuple[str, str]:
     name, _, alias = text.partition(":")
     name, alias = name.removeprefix("/"), (alias or name).rpartition("/")[2]
     if not name or not alias or any(c.isspace() or c == ":" for c in name + alias):
-        raise InvalidArgument(f"bad format for links: {text!r}: write it as container:alias")
+        raise InvalidArgument(f"bad format for links: {text!r}: expected container:alias")
     return name, alias
 
 
@@ -173,7 +174,9 @@ def _parse_sysctl(text: str) -> tuple[str, str]:
     key, equals, value = text.strip().partition("=")
     parts = key.split(".")
     if not equals or len(parts) != 5 or parts[0] != "net" or parts[3] != "IFNAME" or not _is_safe_sysctl_path(parts):
-        raise InvalidArgument(f"invalid endpoint sysctl {text!r}: write it as net.ipv4.conf.IFNAME.log_martians=1")
+        raise InvalidArgument(
+            f"invalid endpoint sysctl {text!r}: expected the form net.ipv4.conf.IFNAME.log_martians=1"
+        )
     return "/".join(parts), value
 
 
@@ -189,7 +192,7 @@ def _parse_bool_option(options: dict[str, str], name: str, default: bool) -> boo
         return True
     if text.lower() in ("0", "f", "false"):
         return False
-    raise InvalidArgument(f"invalid value {text!r} of network option {name!r}: use true or false")
+    raise InvalidArgument(f"invalid value {text!r} for network option {name!r}: must be true or false")
 
 
 def _parse_ipv4_option(options: dict[str, str], name: str) -> str:
@@ -198,5 +201,5 @@ def _parse_ipv4_option(options: dict[str, str], name: str) -> str:
     try:
         address = IPv4Address(text or "0.0.0.0")
     except ValueError:
-        raise InvalidArgument(f"invalid value {text!r} of network option {name!r}: an IPv4 address is needed") from None
+        raise InvalidArgument(f"invalid value {text!r} for network option {name!r}: must be an IPv4 address") from None
     return "" if address.is_unspecified else str(address)

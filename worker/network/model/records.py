@@ -51,10 +51,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def derived_mac(self) -> str:
-        """Return the MAC address derived from the IP address, which other nodes use, if the endpoint has a custom one.
-
-        Otherwise return "".
-        """
+        """Return the IP-derived MAC address that other nodes use if the endpoint has a custom one, or else ""."""
         first = self.ipv4 or self.ipv6
         derived = derive_mac(parse_interface(first).ip) if first and self.mac else self.mac
         return "" if derived == self.mac else derived
@@ -105,7 +102,6 @@ class NetworkRecords:
 
     @property
     def namespaces_dir(self) -> Path:
-        """Return the directory in which sandbox namespaces are pinned."""
         return self._namespaces_dir
 
     def namespace_path(self, container_id: str) -> Path:

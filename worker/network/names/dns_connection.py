@@ -21,14 +21,14 @@ class ResolverConnection:
         self._incoming = FrameReader()
         self._send_queue: asyncio.Queue[tuple[bytes, DnsSockets | None]] = asyncio.Queue()
         self._pending_syncs: dict[int, asyncio.Future[dict[str, int]]] = {}
-        self._sent_count = self._acked_count = 0  # message counts
+        self._sent_count = self._acked_count = 0
         self._closed = False
         self.hello: Message = {}
 
     async def wait_for_hello(self) -> None:
         while not self.hello:
             if not await self._read():
-                raise ConnectionResetError("the resolver ended")
+                raise ConnectionResetError("resolver closed the connection")
             self.hello = next(self._incoming.messages(), {})
 
     def send(self, message: Message, sockets: DnsSockets | None = None) -> None:
@@ -39,7 +39,7 @@ class ResolverConnection:
     async def sync(self, *, sums: bool = False) -> dict[str, int]:
         """Wait until the resolver has processed all earlier messages or the connection closes. Raises TimeoutError.
 
-        If `sums` is set, return the checksum of each network's records.
+        If `checksums` is set, return the checksum of each network's records.
         """
         if self._closed or (self._acked_count == self._sent_count and not sums):
             return {}
@@ -62,7 +62,6 @@ class ResolverConnection:
                 self._shut_down()  # the reader will see EOF
 
     async def messages(self) -> AsyncIterator[Message]:
-        """Yield the resolver's messages until the connection closes."""
         try:
             while await self._read():
                 for message in self._incoming.messages():

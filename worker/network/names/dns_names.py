@@ -1,9 +1,7 @@
-"""Builds each network's DNS records from local containers, cluster services and standalone containers on other nodes.
+"""Builds each network's DNS records from local containers, services and remote standalone containers, without I/O.
 
-It performs no I/O.
-
-A name with several owners, such as a shared alias, resolves to all of their addresses. Changes accumulate until `pop_changes`
-collects them for the resolver. worker/network/resolver/names.py describes the record kinds.
+A name with several owners, such as a shared alias, resolves to all of their addresses. Changes accumulate until `pop_changes` collects
+them for the resolver. worker/network/resolver/names.py describes the record kinds.
 """
 
 from __future__ import annotations
@@ -67,7 +65,6 @@ class NameTable:
         self._services = layer
 
     def set_remote_containers(self, peers: Iterable[Peer]) -> None:
-        """Replace the records of standalone containers on other nodes."""
         layer: RecordLayer = {}
         for peer in peers:
             if not peer.names:
@@ -90,7 +87,6 @@ class NameTable:
         return {network: checksum(kinds) for network, kinds in state.items()}
 
     def pop_changes(self) -> RecordChanges:
-        """Return and clear the pending changes."""
         dirty, self._dirty_keys = self._dirty_keys, {}
         return self._build_changes(dirty)
 
@@ -139,10 +135,7 @@ def _endpoint_addresses(endpoint: Endpoint) -> list[str]:
 
 
 def _service_names(endpoint: ServiceEndpoint) -> Iterator[tuple[str, list[str]]]:
-    """Yield a service's (name, addresses) records.
-
-    NAME resolves to the VIP, or to the tasks if there is none. tasks.NAME resolves to the tasks.
-    """
+    """Yield (name, addresses) records: NAME resolves to the VIP (or to the tasks if there is none), tasks.NAME to the tasks."""
     ready = [backend for backend in endpoint.backends if backend.ready and backend.address]
     tasks = [address for backend in ready for address in _backend_addresses(backend)]
     for name in (endpoint.service_name, *endpoint.aliases):

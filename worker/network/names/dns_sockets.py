@@ -40,7 +40,6 @@ class DnsSockets:
         return cls(udp, tcp, namespace)
 
     def close(self) -> None:
-        """Close the sockets and the namespace descriptor. Idempotent."""
         self.udp.close()
         self.tcp.close()
         if self.namespace >= 0:

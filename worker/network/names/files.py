@@ -119,7 +119,7 @@ def check_servers(servers: Iterable[str]) -> None:
         try:
             ip_address(server.partition("%")[0])
         except ValueError:
-            raise InvalidArgument(f"{server!r} is not an IP address: --dns needs one") from None
+            raise InvalidArgument(f"invalid DNS server {server!r}: must be an IP address") from None
 
 
 def parse_extra_host(text: str) -> tuple[str, str]:
@@ -133,7 +133,7 @@ def parse_extra_host(text: str) -> tuple[str, str]:
     except ValueError:
         delimiter = ""
     if not delimiter or not name or not name.isprintable() or " " in name:
-        raise InvalidArgument(f"bad format for add-host: {text!r}: write it as name:address")
+        raise InvalidArgument(f"bad format for add-host: {text!r}: expected name:address")
     return name, address
 
 

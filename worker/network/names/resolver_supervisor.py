@@ -47,8 +47,7 @@ class SandboxDnsConfig(msgspec.Struct, frozen=True):
 class ResolverCallbacks(msgspec.Struct, frozen=True):
     """Holds the supervisor's callbacks.
 
-    `use` makes service VIPs reachable from a sandbox. `reopen` opens new DNS sockets in a sandbox, or returns None if it no
-    longer exists.
+    `activate_vips` makes VIPs reachable from a sandbox. `reopen` opens new DNS sockets in one, or returns None if it was deleted.
     """
 
     use: Callable[[str, Sequence[str]], Awaitable[None]]
@@ -101,7 +100,6 @@ class ResolverSupervisor:
         return id in self._configs
 
     def remove_sandbox(self, id: str) -> None:
-        """Stop serving a sandbox. Idempotent."""
         if self._configs.pop(id, None) is not None or id in self._adopted:
             self._adopted.pop(id, None)
             self._send({"do": "stop", "id": id})
@@ -130,7 +128,7 @@ class ResolverSupervisor:
             try:
                 await connection.sync()
             except TimeoutError:
-                log.warning("the resolver does not answer: it is started again")
+                log.warning("DNS resolver is not responding, restarting it")
                 connection.stop_resolver()
 
     async def fetch_checksums(self) -> dict[str, int] | None:
@@ -144,7 +142,6 @@ class ResolverSupervisor:
             return {}
 
     async def reopen_sockets(self, id: str) -> None:
-        """Replace a sandbox's DNS sockets with new ones."""
         if id in self._configs and self._connection is not None:
             if (sockets := self._sockets.pop(id, None)) is not None:
                 sockets.close()
@@ -152,7 +149,6 @@ class ResolverSupervisor:
             await self.flush()
 
     async def resend_records(self) -> None:
-        """Replace all records in the resolver."""
         self._send_all_records()
         await self.flush()
 
@@ -182,7 +178,6 @@ class ResolverSupervisor:
             await self._changed.wait()
 
     async def _start_resolver(self) -> None:
-        """Start a resolver and send it the full state."""
         try:
             listener = self._listen()
             try:
@@ -197,7 +192,7 @@ class ResolverSupervisor:
                 listener.close()
             connection = await self._connect()
         except (OSError, TimeoutError, ValueError, subprocess.SubprocessError) as error:
-            log.warning("the resolver cannot be started: containers have no names until then", error=str(error))
+            log.warning("failed to start DNS resolver", error=str(error))
             await asyncio.sleep(RESTART_DELAY)
             return
         self._connection, self._adopted, self._using_adopted_records = connection, {}, False
@@ -227,7 +222,7 @@ class ResolverSupervisor:
         if connection.hello["version"] != PROTOCOL_VERSION:
             connection.stop_resolver()
             connection.close()
-            raise ValueError("the resolver is of another version")
+            raise ValueError("resolver protocol version mismatch")
         return connection
 
     async def _handle_connection(self, connection: ResolverConnection) -> None:
@@ -235,9 +230,9 @@ class ResolverSupervisor:
         try:
             async with asyncio.TaskGroup() as group:
                 tasks = [
-                    group.create_task(connection.run_writer(), name="to the resolver"),
-                    group.create_task(self._stop_when_idle(connection), name="rest of the resolver"),
-                    group.create_task(self._expire_adopted_records(), name="names of an earlier daemon"),
+                    group.create_task(connection.run_writer(), name="resolver writer"),
+                    group.create_task(self._stop_when_idle(connection), name="resolver idle timeout"),
+                    group.create_task(self._expire_adopted_records(), name="expire adopted DNS records"),
                 ]
                 async for message in connection.messages():
                     if message["tell"] == "use":
@@ -247,7 +242,7 @@ class ResolverSupervisor:
         finally:
             connection.close()
         if self._configs:
-            log.warning("the resolver ended: it is started again", said=self._read_log_tail())
+            log.warning("DNS resolver exited, restarting it", said=self._read_log_tail())
 
     def _read_log_tail(self) -> str:
         try:
@@ -256,7 +251,6 @@ class ResolverSupervisor:
             return ""
 
     async def _stop_when_idle(self, connection: ResolverConnection) -> None:
-        """Stop the resolver once it has had no sandboxes for `IDLE_TIMEOUT`."""
         while True:
             self._changed.clear()
             if not self._configs and not self._adopted:
@@ -281,7 +275,7 @@ class ResolverSupervisor:
         try:
             sockets = await self._callbacks.reopen(id)
         except OSError as error:
-            log.warning("a container is without names", container=id, error=str(error))
+            log.warning("failed to reopen container DNS sockets", container=id, error=str(error))
             return
         if sockets is not None and id in self._configs:
             self._sockets[id] = sockets

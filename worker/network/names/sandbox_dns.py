@@ -39,7 +39,6 @@ class SandboxDns:
         self.resolver = ResolverSupervisor(records.resolver_dir, records.namespaces_dir, self._names, callbacks)
 
     def needs_resolver(self, record: SandboxRecord) -> bool:
-        """Return whether any of the sandbox's networks uses the embedded resolver."""
         return bool(self._dns_networks(record))
 
     def _dns_networks(self, record: SandboxRecord) -> list[LiveNetwork]:
@@ -105,7 +104,6 @@ class SandboxDns:
         return self._names.addresses(network, f"tasks.{name}") or self._names.addresses(network, name)
 
     def checksums(self) -> dict[str, int]:
-        """Return the checksum that the resolver should have for each network."""
         return self._names.checksums()
 
     async def set_remote_containers(self, peers: Iterable[Peer]) -> None:

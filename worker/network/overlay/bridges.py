@@ -67,7 +67,6 @@ class Bridges:
             await self._tear_down(network)
 
     async def tear_down_if_unused(self, network: LiveNetwork) -> None:
-        """Remove the network's bridge and tunnel if no container is attached."""
         async with network.lock:
             if network.index and not network.endpoints:
                 await self._tear_down(network)

@@ -29,7 +29,7 @@ _SELF, _MASTER = 0x02, 0x04
 
 
 class ForwardingEntries(msgspec.Struct, frozen=True):
-    """Holds a tunnel's entries. `fdb` maps MAC addresses to hosts, and `neighbours` maps IP addresses to MAC addresses."""
+    """Holds a tunnel's entries. `fdb` maps MAC addresses to hosts, and `neighbors` maps IP addresses to MAC addresses."""
 
     fdb: dict[str, str] = {}
     neighbours: dict[str, str] = {}
@@ -118,7 +118,6 @@ def _new_neighbor(index: int, ip: str, mac: str) -> Message:
 
 
 def new_bridge_fdb_entry(port: int, mac: str) -> Message:
-    """Build a static bridge FDB entry that maps the MAC address to this port."""
     body = _NDMSG.pack(_AF_BRIDGE, port, _STATIC, _MASTER, 0)
     return Message(_NEWNEIGH, body + attribute(_LLADDR, _pack_mac(mac)), CREATE | REPLACE)
 

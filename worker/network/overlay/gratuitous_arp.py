@@ -23,10 +23,7 @@ _ADVERTISEMENT, _OVERRIDE, _TARGET_MAC = 136, 0x20000000, 2
 
 
 def announce_mac(bridge: str, addresses: Iterable[IPv4Address | IPv6Address], mac: str) -> None:
-    """Announce on the bridge that `addresses` are at `mac`, and delete the host's neighbor entries.
-
-    Do nothing if the bridge is missing.
-    """
+    """Announce that `addresses` are at `mac`, and delete the host's neighbor entries. Do nothing if the bridge is missing."""
     ips = [*addresses]
     try:
         index = socket.if_nametoindex(bridge)

@@ -52,7 +52,6 @@ class Overlays:
         self._other_family_nodes: set[str] = set()  # other IP version; reachable only on encrypted networks
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
-        """Store the full set of peers."""
         self._peers = {}
         for peer in peers:
             self._peers.setdefault(peer.network_id, []).append(peer)
@@ -64,7 +63,6 @@ class Overlays:
         await self._wireguard.prune()
 
     def has_received_peers(self) -> bool:
-        """Return whether the control plane has sent peers since the daemon started."""
         return self._peers is not None
 
     def node_addresses(self, network: LiveNetwork) -> tuple[Interface, ...] | None:
@@ -89,7 +87,6 @@ class Overlays:
         return frozenset(peer.node_id for peers in (self._peers or {}).values() for peer in peers if peer.shows_clients)
 
     def peer_addresses(self) -> set[str]:
-        """Return the addresses of all known peers on all cluster networks."""
         return {address for peers in (self._peers or {}).values() for peer in peers for address in peer.addresses}
 
     async def compute_mtu(self, network: LiveNetwork) -> int:
@@ -128,7 +125,6 @@ class Overlays:
         self._applied[network.id] = desired
 
     def desired_state(self, network: LiveNetwork) -> OverlayState:
-        """Compute the network's desired tunnel and entries from the current peers."""
         peers = self._network_peers(network, own=False)
         if self._other_family_nodes and not network.encrypted:
             peers = [peer for peer in peers if peer.node_id not in self._other_family_nodes]
@@ -160,7 +156,7 @@ class Overlays:
         foreign = {peer.node_id for peer in peers if (":" in peer.host) != ipv6} if local else set()
         for node_id in foreign - self._other_family_nodes:
             log.warning(
-                "a node has an address of the other IP version: it can be reached on encrypted networks only",
+                "node uses a different IP version and is reachable only on encrypted networks",
                 node=node_id,
             )
         self._other_family_nodes = foreign

@@ -59,7 +59,6 @@ def sync_tunnel(tunnel: VxlanSpec, before: ForwardingEntries | None, after: Forw
 
 
 def remove(interface: str) -> None:
-    """Delete the tunnel if it exists."""
     links.remove_link(interface)
 
 
@@ -95,7 +94,7 @@ def _create_device(sock: NetlinkSocket, tunnel: VxlanSpec) -> None:
         )
     except FileExistsError:
         raise Conflict(
-            f"another VXLAN device of this host has number {tunnel.vni} at port {tunnel.port}: "
-            "form the cluster with another --data-path-port, or remove that device",
+            f"VNI {tunnel.vni} on port {tunnel.port} is in use by another VXLAN device on this host: remove that "
+            "device, or initialize the swarm with a different --data-path-port",
             ("interface", tunnel.interface),
         ) from None

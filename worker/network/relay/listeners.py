@@ -86,7 +86,7 @@ class RelayListener:
 
     async def _connect(self) -> socket.socket:
         """Connect to the next available backend, round-robin. Raises OSError if none accepts."""
-        failure = OSError(errno.ECONNREFUSED, "no task takes connections")
+        failure = OSError(errno.ECONNREFUSED, "no backend is available")
         for address, port in self._backends_round_robin():
             try:
                 return await _connect_to_backend(address, port, self.port.sources)
@@ -126,7 +126,7 @@ async def _connect_to_backend(address: str, port: int, sources: list[str]) -> so
     except BaseException as error:
         sock.close()
         if isinstance(error, TimeoutError):
-            raise OSError(errno.ETIMEDOUT, "the task does not answer") from None
+            raise OSError(errno.ETIMEDOUT, "timed out connecting to backend") from None
         raise
     return sock
 
@@ -155,10 +155,7 @@ def build_proxy_header(version: str, client: tuple[str, int], server: tuple[str,
 
 
 async def copy_bidirectional(left: socket.socket, right: socket.socket) -> None:
-    """Copy data in both directions, propagating half-closes.
-
-    Raises OSError if either connection fails; the caller must then reset both.
-    """
+    """Copy data in both directions, propagating half-closes. On OSError, the caller must reset both connections."""
     async with asyncio.TaskGroup() as group:
         group.create_task(_copy(left, right))
         group.create_task(_copy(right, left))

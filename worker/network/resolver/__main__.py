@@ -16,7 +16,7 @@ if os.fork():
     os._exit(0)
 os.setsid()
 
-from worker.network.resolver.control import ControlServer  # noqa: E402 - who starts it does not wait for that
+from worker.network.resolver.control import ControlServer  # noqa: E402 - after the fork, so the parent does not wait for imports
 from worker.network.resolver.loop import EventLoop  # noqa: E402
 
 

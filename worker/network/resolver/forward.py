@@ -156,7 +156,7 @@ def enter_namespace(namespace: int) -> Iterator[None]:
     """Temporarily switch this single-threaded process to the network namespace with this descriptor. Raises OSError."""
     setns, host_fd = _load_setns(), _host_namespace_fd()
     if setns(namespace, _NEWNET):
-        raise OSError("the namespace cannot be entered")
+        raise OSError("failed to enter network namespace")
     try:
         yield
     finally:

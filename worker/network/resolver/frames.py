@@ -44,7 +44,7 @@ class FrameReader:
         while len(self._data) >= _LENGTH_PREFIX_SIZE:
             size = int.from_bytes(self._data[:_LENGTH_PREFIX_SIZE], "big")
             if size > MAX_MESSAGE_SIZE:
-                raise ValueError("a message is too large")
+                raise ValueError("control message is too large")
             if len(self._data) < _LENGTH_PREFIX_SIZE + size:
                 return
             message = json.loads(self._data[_LENGTH_PREFIX_SIZE : _LENGTH_PREFIX_SIZE + size])

@@ -57,17 +57,13 @@ class RecordStore:
                 records[key] = value
 
     def checksums(self) -> dict[str, int]:
-        """Return the checksum of each network's records."""
         return {network: checksum(kinds) for network, kinds in self._networks.items() if any(kinds.values())}
 
     def is_vip(self, address: str, zones: Sequence[Zone]) -> bool:
         return any(address in self._records(zone, "vips") for zone in zones)
 
     def resolve(self, name: str, zones: Sequence[Zone]) -> list[str] | None:
-        """Return the addresses of a lowercase name in all zones, or None if it is unknown.
-
-        "name.network" restricts the lookup to that network.
-        """
+        """Return the addresses of a lowercase name in all zones, or None if unknown. "name.network" searches only that network."""
         result: list[str] | None = None
         for zone in zones:
             names = self._records(zone, "names")
@@ -78,7 +74,6 @@ class RecordStore:
         return result
 
     def task_addresses(self, name: str, zones: Sequence[Zone]) -> list[str]:
-        """Return the addresses of the service's ready tasks."""
         return self.resolve("tasks." + name, zones) or []
 
     def srv_targets(self, name: str, zones: Sequence[Zone]) -> list[tuple[int, str]] | None:
@@ -121,7 +116,6 @@ def checksum(kinds: dict[str, dict[str, Any]]) -> int:
 
 
 def _lookup_candidates(name: str, zone: Zone) -> tuple[str, ...]:
-    """Return the name and, if it has the network's name as a suffix, also the name without that suffix."""
     return (name, name[: -len(zone.suffix)]) if name.endswith(zone.suffix) else (name,)
 
 

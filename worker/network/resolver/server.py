@@ -84,7 +84,6 @@ class DnsServer:
         self._loop.watch(client.tcp.fileno(), lambda: self._accept(client))
 
     def remove_sandbox(self, id: str) -> None:
-        """Stop serving a sandbox and close its sockets. Idempotent."""
         self._vip_waiters.pop(id, None)
         if (client := self.clients.pop(id, None)) is not None:
             self._loop.unwatch(client.udp.fileno())
@@ -160,7 +159,6 @@ class DnsServer:
         return wire.build_response(query, records, ttl=TTL, udp=udp, extra=extra)
 
     def _unreachable_vips(self, client: SandboxClient, addresses: Sequence[str]) -> list[str]:
-        """Return the addresses that are VIPs and are not yet programmed in the sandbox."""
         return [a for a in addresses if a not in client.reachable_vips and self._names.is_vip(a, client.zones)]
 
     def _reply_after_vip_setup(

@@ -12,10 +12,7 @@ READ_SIZE = 1 << 16
 
 
 class DnsTcpConnection:
-    """Serves one TCP client.
-    `handle_query` receives each query and a callback for the response. `on_close` is called when the connection closes, except
-    after `cancel`.
-    """
+    """Serves one TCP client. `handle_query` receives each query and a response callback. `cancel` does not call `on_close`."""
 
     def __init__(
         self,

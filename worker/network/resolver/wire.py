@@ -24,11 +24,7 @@ Record = tuple[int, bytes]  # type, data
 
 
 class Query:
-    """Holds a parsed query.
-
-    `name` is lowercase and has no trailing dot, `question` is the raw question section, and `limit` is the maximum UDP response
-    size.
-    """
+    """Holds a parsed query. `name` is lowercase without a trailing dot, `question` is raw, and `limit` caps UDP responses."""
 
     __slots__ = ("edns", "flags", "id", "kind", "limit", "name", "question")
 

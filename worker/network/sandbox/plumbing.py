@@ -68,7 +68,6 @@ def open_sandbox(
 
 
 def attach(path: Path, spec: InterfaceSpec, routes: Sequence[DefaultRoute]) -> None:
-    """Add an interface to an open sandbox and set its default routes."""
     with namespaces.run_in(path, NetlinkSocket) as sock:
         _add_interfaces(path, sock, [spec], routes)
 
@@ -94,7 +93,6 @@ def repair_interfaces(path: Path, specs: Sequence[InterfaceSpec], routes: Sequen
 
 
 def detach(path: Path, endpoint: Endpoint, routes: Sequence[DefaultRoute]) -> None:
-    """Remove an interface and set the default routes on the remaining ones."""
     remove(path, endpoint)
     with namespaces.run_in(path, NetlinkSocket) as sock:
         _set_default_routes(sock, routes)
@@ -167,8 +165,8 @@ def _create_interface(host: NetlinkSocket, namespace: int, spec: InterfaceSpec) 
         if error.errno != errno.EXFULL:
             raise
         raise Conflict(
-            "one of the container's networks has no place left on this node, where the kernel allows 1,023: "
-            "use another network, or another node",
+            f"network {endpoint.network_id[:12]} has reached the kernel limit of 1,023 bridge ports on this node: "
+            "use another network or node",
             ("network", endpoint.network_id),
         ) from None
     rtnl.disable_link_local(host, endpoint.host_interface)
@@ -208,5 +206,5 @@ def _set_default_routes(inside: NetlinkSocket, routes: Sequence[DefaultRoute], i
 
 def _interface_index(inside: NetlinkSocket, interface: str) -> int:
     link = rtnl.get_link(inside, interface)
-    assert link, f"{interface} is missing in a sandbox"
+    assert link, f"interface {interface} is missing from the sandbox"
     return link.index

@@ -83,10 +83,9 @@ class Sandboxes:
         return list(self._by_container.values())
 
     def get_record(self, container_id: str) -> SandboxRecord:
-        """Return the container's record. Raises NotFound."""
         record = self._by_container.get(container_id)
         if record is None:
-            raise NotFound(f"container {container_id[:12]} has no open sandbox", ("container", container_id))
+            raise NotFound(f"container {container_id[:12]} has no network sandbox", ("container", container_id))
         return record
 
     def describe(self, container_id: str) -> Sandbox | None:
@@ -219,7 +218,6 @@ class Sandboxes:
         ]
 
     async def repair(self, container_id: str) -> None:
-        """Restore the sandbox's interfaces and routes to the desired state."""
         async with self._locks[container_id]:
             if (specs := self.desired_interfaces(container_id)) is not None:
                 path = self._records.namespace_path(container_id)
@@ -228,11 +226,9 @@ class Sandboxes:
                 )
 
     def desired_routes(self, container_id: str) -> list[DefaultRoute]:
-        """Return the sandbox's desired default routes. Raises NotFound."""
         return self._default_routes(self.get_record(container_id))
 
     def port_forwards(self) -> list[PortForward]:
-        """Return the port forwards of all sandboxes."""
         return [
             p
             for record in self._by_container.values()
@@ -240,7 +236,6 @@ class Sandboxes:
         ]
 
     def anti_spoofing_endpoints(self, record: SandboxRecord) -> list[Endpoint]:
-        """Return the sandbox's endpoints that anti-spoofing applies to."""
         if record.mode != "bridge":
             return []
         networks = [(endpoint, self._network(endpoint)) for endpoint in record.endpoints]
@@ -274,7 +269,7 @@ class Sandboxes:
             await self._dns.open(record)
             await self.install_return_path(record)
         except (ShoalError, OSError) as error:
-            log.warning("a container goes on without names", container=record.id, error=str(error))
+            log.warning("failed to restore container DNS or return path", container=record.id, error=str(error))
 
     def stats(self, container_id: str) -> dict[str, dict[str, int]]:
         """Return the interface counters, read from the host ends of the veth pairs."""
@@ -321,7 +316,7 @@ class Sandboxes:
             self._anti_spoofing.add(self.anti_spoofing_endpoints(record))
             dns, users = self._dns.needs_resolver(record), record.spec.users
             build = partial(plumbing.open_sandbox, path, specs, self._default_routes(record), dns=dns, users=users)
-            # nft and subprocesses block
+            # nft and subprocesses block, so they must stay off the serial thread.
             sockets = await self._threads.run(build, undo=_close_dns_sockets, in_line=not (dns or users))
             await self._dns.open(record, sockets)
             await self.install_return_path(record)
@@ -347,7 +342,6 @@ class Sandboxes:
         return _interface_spec(network, endpoint)
 
     async def _apply_endpoint_change(self, before: SandboxRecord, after: SandboxRecord) -> None:
-        """After a connect or disconnect, retarget published ports and update the /etc files and DNS."""
         self._by_container[after.id] = after
         await self._publisher.retarget(after.ports, self._forward_targets(before), self._forward_targets(after))
         self._etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
@@ -403,7 +397,7 @@ class Sandboxes:
 
     def _network(self, endpoint: Endpoint) -> LiveNetwork:
         network = self._catalog.get(endpoint.network_id)
-        assert network, f"network {endpoint.network_id} was removed under an endpoint"
+        assert network, f"network {endpoint.network_id} was removed while it had an endpoint"
         return network
 
     def _networks(self, record: SandboxRecord) -> list[LiveNetwork]:
@@ -440,5 +434,5 @@ def _network_mode(spec: SandboxSpec, networks: Sequence[LiveNetwork]) -> str:
     if modes == {"bridge"}:
         return "bridge"
     if len(networks) > 1:
-        raise InvalidArgument(f"container {spec.name} cannot have other networks beside host or none")
+        raise InvalidArgument(f"container {spec.name} cannot combine the host or none network with other networks")
     return modes.pop()

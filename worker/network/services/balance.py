@@ -1,9 +1,7 @@
-"""Generates nftables scripts that balance a frontend (a VIP or a published port) across its backends, round-robin.
+"""Generates nftables scripts that balance a frontend (a VIP or a published port) across its backends, without I/O.
 
-It performs no I/O.
-
-A map dispatches each frontend to its own chain, which picks a backend. Established connections are tracked, so they keep their
-backend when the chain changes.
+A map dispatches each frontend to its own chain, which picks a backend round-robin. Established connections are tracked, so they keep
+their backend when the chain changes.
 """
 
 from __future__ import annotations
@@ -17,10 +15,7 @@ Backends = tuple[str, ...]  # DNAT targets in nft syntax: "10.0.0.5" or "10.0.0.
 
 
 class Frontend(msgspec.Struct, frozen=True, order=True):
-    """Identifies a VIP or a published port by its nft `map`, its `key` in that map and its `chain`.
-
-    `protocol` and `port` are set only for published ports.
-    """
+    """Identifies a VIP or published port by its nft `map`, `key` and `chain`. Only ports set `protocol` and `port`."""
 
     map: str
     key: str
@@ -68,8 +63,8 @@ flush set inet {name} dead6
 class IngressMesh(msgspec.Struct, frozen=True, kw_only=True):
     """Describes this host's side of the ingress network.
 
-    `interface` is the bridge and `own` holds the host's addresses on it. `here` holds the addresses of local tasks, and `open`
-    those of tasks that receive the real client IP.
+    `interface` is the bridge and `host_addresses` are on it. `local_tasks` holds the addresses of this node's tasks, and
+    `no_snat_tasks` those of tasks that receive the real client IP.
     """
 
     interface: str = ""
@@ -85,7 +80,7 @@ class IngressMesh(msgspec.Struct, frozen=True, kw_only=True):
 def snat_update_script(table: str, before: IngressMesh, after: IngressMesh) -> str:
     """Return the commands that update the SNAT rules from `before` to `after`.
 
-    Traffic to an `open` task keeps its source address, and worker/network/services/return_path.py routes the replies. Traffic to
+    Traffic to `no_snat_tasks` keeps its source address, and worker/network/services/return_path.py routes the replies. Traffic to
     other tasks is SNATed to the host's ingress address.
     """
     lines = []
@@ -147,7 +142,6 @@ flush set inet {name} open6
 
 
 def recreate_script(name: str, script: str) -> str:
-    """Return `script` preceded by commands that delete the existing table."""
     return f"table inet {name}\ndelete table inet {name}\n{script}"
 
 
@@ -169,7 +163,6 @@ def update_script(table: str, before: Mapping[Frontend, Backends], after: Mappin
 
 
 def removed_addresses(before: Mapping[Frontend, Backends], after: Mapping[Frontend, Backends]) -> set[str]:
-    """Return the backend addresses that were removed from any frontend."""
     removed = set()
     for frontend, old in before.items():
         removed |= backend_ips(set(old) - set(after.get(frontend, ())))

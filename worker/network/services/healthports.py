@@ -56,7 +56,7 @@ class HealthPorts:
                     )
                 )
         except OSError as error:
-            log.warning("a health port cannot be served", port=port, error=error.strerror)
+            log.warning("failed to listen on health port", port=port, error=error.strerror)
             for server in servers:
                 server.close()
         else:
@@ -89,7 +89,6 @@ class HealthPorts:
 
 
 def build_response(request_head: bytes, health: HealthPortStatus | None) -> bytes:
-    """Build the HTTP response to a complete request head."""
     method = request_head.split(b" ", 1)[0]
     if method not in (b"GET", b"HEAD"):
         return b"HTTP/1.1 405 Method Not Allowed\r\nAllow: GET, HEAD\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"

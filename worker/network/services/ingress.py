@@ -80,7 +80,6 @@ class IngressPorts:
         return NftTable(self._table, balance.port_table_script(self._table) + changes)
 
     async def repair(self) -> None:
-        """Recreate the table from scratch."""
         if (table := self.desired_table()) is not None:
             self._nft.apply(balance.recreate_script(self._table, table.script))
             await self._flush_flows((), self._applied or {})
@@ -96,13 +95,13 @@ class IngressPorts:
         taken = {front for front in unreserved if self._ports.is_used_externally(front.protocol, front.port)}
         for front in taken - self._conflicting:
             log.warning(
-                "another program uses a published port of a service on this node: the port does not lead to the service here",
+                "service port is in use by another process, not publishing it on this node",
                 port=front.key,
             )
         self._conflicting = taken
         shared = unreserved - taken
         for front in shared - self._shared:
-            log.warning("a container has published a port of a service: the port leads to the service", port=front.key)
+            log.warning("service port is also published by a container, routing it to the service", port=front.key)
         self._shared = shared
         self._ports.set_blocked((front.protocol, front.port) for front in shared)
 

@@ -77,7 +77,7 @@ class RelaySupervisor:
             except (OSError, TimeoutError, msgspec.DecodeError) as error:
                 self.close()
                 self._config_sent = False
-                log.warning("the relay of published ports does not answer", error=str(error) or type(error).__name__)
+                log.warning("failed to configure port relay", error=str(error) or type(error).__name__)
             else:
                 self._config_sent = True
                 return
@@ -93,7 +93,7 @@ class RelaySupervisor:
             response = msgspec.json.decode(await reader.readline(), type=RelayResponse)
         for port, reason in response.failed.items():
             if self._port_errors.get(port) != reason:
-                log.warning("a published port cannot be relayed", port=port, error=reason)
+                log.warning("failed to relay published port", port=port, error=reason)
         self._port_errors = response.failed
         if not self._config.ports:
             self.close()  # the relay exits on its own

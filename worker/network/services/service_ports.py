@@ -28,7 +28,7 @@ class HealthPortStatus(msgspec.Struct, frozen=True):
 
 
 class PublishedPorts(msgspec.Struct, frozen=True):
-    """Groups ports by mechanism: `fronts` use nftables, `relays` use the PROXY protocol relay, and `health` holds the health ports."""
+    """Groups ports by mechanism: `frontends` use nftables, `relays` the PROXY protocol relay, and `health` are health ports."""
 
     fronts: dict[Frontend, Backends] = {}
     relays: dict[int, RelayedPort] = {}

@@ -32,7 +32,7 @@ BackendsByFrontend = Mapping[Frontend, Backends]
 
 
 class _SandboxVips(msgspec.Struct):
-    """Holds a sandbox's VIP state. `shown` is the applied frontends, or None if unknown. `used` is the frontends that it has resolved."""
+    """Holds a sandbox's VIP state. `applied` is None if unknown. `used` holds the frontends that it has resolved."""
 
     path: Path
     networks: Sequence[str]
@@ -83,7 +83,6 @@ class VipBalancer:
                 await self._sync_all([client])
 
     def sandbox_namespaces(self) -> list[tuple[str, Path]]:
-        """Return (container ID, namespace path) for every sandbox."""
         return [(id, client.path) for id, client in self._clients.items()]
 
     def desired_table(self, container_id: str, location: str) -> NftTable | None:
@@ -94,7 +93,6 @@ class VipBalancer:
         return NftTable(TABLE, _full_script(client.shown), location)
 
     async def repair(self, container_id: str) -> None:
-        """Recreate the sandbox's table from scratch."""
         if client := self._clients.get(container_id):
             client.has_table, client.shown = False, None
             await self._sync_all([client])
@@ -152,7 +150,7 @@ class VipBalancer:
         except FileNotFoundError:
             pass  # the sandbox was closed in the meantime
         except (NftError, OSError) as error:
-            log.warning("service addresses could not be set", sandbox=client.path.name, error=str(error))
+            log.warning("failed to update service VIPs", sandbox=client.path.name, error=str(error))
 
 
 def _full_script(frontends: BackendsByFrontend) -> str:

@@ -18,8 +18,7 @@ _KEEPALIVE_INTERVAL = 25
 class WireGuardPeer(msgspec.Struct, frozen=True):
     """Describes a WireGuard peer: its endpoint and the single source address `allowed` from it.
 
-    `alive` is the persistent keepalive interval in seconds. The first keepalive is sent immediately, which reestablishes a lost
-    session.
+    `keepalive` is the persistent keepalive interval in seconds. The first one is sent immediately, which restores a lost session.
     """
 
     host: str = ""
@@ -29,14 +28,14 @@ class WireGuardPeer(msgspec.Struct, frozen=True):
 
 
 class WireGuardConfig(msgspec.Struct, frozen=True):
-    """Holds a device's configuration. `remotes` is keyed by base64 public key. The private key is omitted from the repr."""
+    """Holds a device's configuration. `peers` is keyed by base64 public key. The private key is omitted from the repr."""
 
     private: bytes
     port: int
     remotes: dict[str, WireGuardPeer]
 
     def __repr__(self) -> str:
-        return f"Config(port={self.port}, remotes={self.remotes!r})"
+        return f"WireGuardConfig(port={self.port}, peers={self.remotes!r})"
 
 
 class WireGuardChanges(msgspec.Struct, frozen=True):
@@ -48,7 +47,7 @@ class WireGuardChanges(msgspec.Struct, frozen=True):
     remove: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
-        return f"Changes(port={self.port}, set={self.set!r}, remove={self.remove!r})"
+        return f"WireGuardChanges(port={self.port}, set={self.set!r}, remove={self.remove!r})"
 
     def __bool__(self) -> bool:
         return bool(self.private or self.port or self.set or self.remove)
@@ -91,5 +90,4 @@ def with_tunnel_addresses(peers: Iterable[Peer]) -> list[Peer]:
 
 
 def nodes_without_key(peers: Iterable[Peer]) -> set[str]:
-    """Return the IDs of the nodes that have not published a key."""
     return {peer.node_id for peer in peers if peer.wireguard is None}

@@ -1,7 +1,4 @@
-"""Manages the WireGuard device, in the kernel or in user space, with its keys, peers, addresses and route.
-
-All calls block and must run in a pool thread.
-"""
+"""Manages the kernel or userspace WireGuard device. All calls block and must run in a pool thread."""
 
 from __future__ import annotations
 
@@ -106,9 +103,7 @@ def mtu_for_underlay(underlay: int, version: int) -> int:
 
 def _create_link(sock: NetlinkSocket, name: str) -> Link:
     if not Path("/proc/sys/net/ipv6").exists():
-        raise Unsupported(
-            "this node cannot be on encrypted networks: its kernel has no IPv6, which goes inside the tunnel"
-        )
+        raise Unsupported("encrypted networks require IPv6, which is not enabled in this node's kernel")
     try:
         sock.send(rtnl.new_link(name, _KERNEL))
     except OSError as error:
@@ -143,8 +138,7 @@ def _check_port(port: int) -> None:
             probe.bind(("::", port))
         except OSError as error:
             raise Conflict(
-                f"UDP port {port}, which this node needs for encrypted networks, cannot be used ({error.strerror}): "
-                "free it, or choose another one by --wireguard-port"
+                f"cannot bind UDP port {port} for encrypted networks ({error.strerror}): free the port or set a different --wireguard-port"
             ) from None
 
 

@@ -46,7 +46,6 @@ def get_family_id(sock: NetlinkSocket) -> int:
 
 
 def get_device_message(family: int, interface: str) -> Message:
-    """Build the dump request whose responses `parse_device` reads."""
     return Message(family, _header(_GET_DEVICE) + string_attribute(_IFNAME, interface))
 
 

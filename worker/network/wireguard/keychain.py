@@ -43,7 +43,6 @@ class KeyringStore:
         )
 
     def record_keys_sent(self, description: WireGuard | None) -> None:
-        """Record that `description` was sent to the managers."""
         if ring := self._load():
             self._save(keys.mark_announced(ring, description, _now()))
 
@@ -55,12 +54,10 @@ class KeyringStore:
             self._rotation_count = count
 
     def advance(self, rank: int) -> None:
-        """Perform the rotation steps that are due."""
         if ring := self._load():
             self._save(keys.advance(ring, _now(), rank, _random_key_bytes))
 
     def seconds_until_due(self, rank: int) -> float:
-        """Return the seconds until the next rotation step is due."""
         return max(0.0, keys.next_due_time(ring, rank) - _now()) if (ring := self._load()) else math.inf
 
     def _load(self) -> Keyring | None:
@@ -77,7 +74,7 @@ class KeyringStore:
                 self._file.parent.mkdir(parents=True, exist_ok=True)
                 write_file(self._file, msgspec.json.encode(ring), durable=False)
             except OSError as error:
-                log.error("this node's WireGuard key is not kept for its next daemon", error=str(error))
+                log.error("failed to save WireGuard keys", error=str(error))
             self._on_change()
         return ring
 

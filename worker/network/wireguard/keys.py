@@ -38,10 +38,10 @@ class KeyPair(msgspec.Struct, frozen=True):
 class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Holds a node's key rotation state.
 
-    * `since` is when `current` was activated.
-    * `told_at` is when `next` was announced, or 0 if it has not been.
+    * `activated_at` applies to `current`.
+    * `announced_at` applies to `next`, and is 0 until it is announced.
     * `previous` is the former public key, kept while packets for its address may still arrive.
-    * `asked` is the number of user-requested rotations when the newest key was created, or -1 if unknown.
+    * `rotation_count` is the number of user-requested rotations when the newest key was created, or -1 if unknown.
     """
 
     node_id: str
@@ -70,7 +70,6 @@ def tunnel_address(public: str) -> IPv6Address:
 
 
 def public_info(ring: Keyring, port: int) -> WireGuard:
-    """Return the public keys and port to publish to other nodes."""
     return WireGuard(key=ring.current.public, next_key=ring.next.public if ring.next else "", port=port)
 
 
@@ -80,7 +79,6 @@ def own_addresses(ring: Keyring) -> list[IPv6Address]:
 
 
 def add_next_key(ring: Keyring, private: bytes) -> Keyring:
-    """Add a next key to the keyring unless it already has one."""
     return ring if ring.next else replace(ring, next=make_key_pair(private), told_at=0.0)
 
 
@@ -92,10 +90,7 @@ def rotate(ring: Keyring, count: int, generate: Callable[[], bytes]) -> Keyring:
 
 
 def mark_announced(ring: Keyring, description: WireGuard | None, now: float) -> Keyring:
-    """Start the grace period if `description` contains the next key.
-
-    Each new session restarts it, because an earlier report may have been lost.
-    """
+    """Start the grace period if `description` has the next key. Each session restarts it, as an earlier report may be lost."""
     if not ring.next or description is None or description.next_key != ring.next.public:
         return ring
     return replace(ring, told_at=now)
@@ -113,7 +108,6 @@ def advance(ring: Keyring, now: float, rank: int, generate: Callable[[], bytes])
 
 
 def next_due_time(ring: Keyring, rank: int) -> float:
-    """Return the time of the next transition."""
     deadlines = [ring.since + KEY_LIFETIME] if not ring.next else []
     if ring.next and ring.told_at:
         deadlines.append(ring.told_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank)

@@ -42,7 +42,6 @@ table inet {name} {{
 
 
 def delete_script(name: str) -> str:
-    """Return the script that deletes the table if it exists."""
     return f"table inet {name}\ndelete table inet {name}"
 
 

@@ -69,7 +69,6 @@ class WireGuardTunnel:
     # -- peers
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
-        """Store the full set of peers of all networks."""
         local_id = self._local_node().node_id
         self._peers, self._rank = config.build_wireguard_peers(peers, local_id), config.rotation_rank(peers, local_id)
 
@@ -78,7 +77,7 @@ class WireGuardTunnel:
         for node_id in config.nodes_without_key(peers) - self._nodes_without_key:
             self._nodes_without_key.add(node_id)
             log.warning(
-                "a node has no WireGuard key: it cannot be reached on encrypted networks until its shoald is upgraded",
+                "node has no WireGuard key and is unreachable on encrypted networks until its shoald is upgraded",
                 node=node_id,
             )
 
@@ -124,7 +123,6 @@ class WireGuardTunnel:
         return self._applied.index if self._applied else 0
 
     def desired_device(self) -> DeviceSpec | None:
-        """Return the desired device, or None if there should be none."""
         return self._build_device_spec(self._peers) if self._networks and self._local_address else None
 
     def desired_guard_table(self) -> tuple[str, str] | None:
@@ -198,7 +196,7 @@ class WireGuardTunnel:
             if not await self._is_device_current():
                 await repair()
         except (ShoalError, OSError) as error:
-            log.error("the encrypted networks' device cannot be brought back yet", error=str(error))
+            log.error("failed to repair WireGuard device, will retry", error=str(error))
             await asyncio.sleep(RETRY_DELAY)
             self._wakeup.set()
 

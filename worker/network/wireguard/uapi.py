@@ -102,11 +102,11 @@ def _request(interface: str, request: bytes) -> str:
                     break
                 response += part
     except OSError as error:
-        raise Unavailable(f"the WireGuard program of {interface} does not answer: {error}") from None
+        raise Unavailable(f"wireguard-go for {interface} is not responding: {error}") from None
     body, _, code = response.decode().rstrip("\n").rpartition("errno=")
     if code != "0":
         number = int(code) if code.lstrip("-").isdecimal() else 0
-        raise Unavailable(f"the WireGuard program of {interface} refused its settings: {os.strerror(abs(number))}")
+        raise Unavailable(f"wireguard-go for {interface} rejected the request: {os.strerror(abs(number))}")
     return body
 
 

@@ -43,9 +43,9 @@ _children: dict[int, subprocess.Popen[bytes]] = {}  # started by this daemon and
 def create_tun(interface: str) -> None:
     """Create a persistent TUN device. Raises Unsupported if wireguard-go or /dev/net/tun is missing."""
     if shutil.which(PROGRAM) is None or not _TUN.exists():
-        missing = f"the program {PROGRAM} (install the package of that name)" if _TUN.exists() else f"{_TUN}"
+        missing = f"{PROGRAM} (install the {PROGRAM} package)" if _TUN.exists() else f"{_TUN}"
         raise Unsupported(
-            f"this node cannot be on encrypted networks: its kernel has no WireGuard, and {missing} is missing"
+            f"encrypted networks are unavailable on this node: the kernel does not support WireGuard, and {missing} is missing"
         )
     with ExitStack() as stack:
         tun = _open_tun(stack, interface, _IFF_NO_PI)
@@ -77,7 +77,7 @@ def ensure_running(interface: str, log: Path) -> bool:
                 start_new_session=True,
             )
         except OSError as error:
-            raise Unavailable(f"{PROGRAM} cannot be started: {error}") from None
+            raise Unavailable(f"failed to start {PROGRAM}: {error}") from None
     _children[child.pid] = child
     _await_socket(interface, child, log)
     return True
@@ -127,7 +127,9 @@ def _await_socket(interface: str, child: subprocess.Popen[bytes], log: Path) -> 
             child.kill()
             child.wait()
             _children.pop(child.pid, None)
-            raise Unavailable(f"{PROGRAM} does not serve {interface}: {log.read_text(errors='replace').strip()[-500:]}")
+            raise Unavailable(
+                f"{PROGRAM} failed to start on {interface}: {log.read_text(errors='replace').strip()[-500:]}"
+            )
         time.sleep(0.01)
 
 

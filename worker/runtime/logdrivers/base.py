@@ -45,7 +45,6 @@ LogDriverFactory = Callable[[LogSource, Mapping[str, str]], LogDriver]
 
 
 def line_text(line: LogLine) -> str:
-    """Decode a line and strip its trailing newline."""
     return line.data.decode(errors="replace").removesuffix("\n")
 
 
@@ -63,11 +62,10 @@ def split_long_lines(lines: Sequence[LogLine]) -> Iterator[LogLine]:
 
 
 def int_option(options: Mapping[str, str], name: str, default: int) -> int:
-    """Parse an integer log option. Raises InvalidArgument."""
     try:
         return int(options.get(name) or default)
     except ValueError:
-        raise InvalidArgument(f"invalid log opt {name}={options[name]}: a whole number is needed") from None
+        raise InvalidArgument(f"invalid log opt {name}={options[name]}: must be an integer") from None
 
 
 def bool_option(options: Mapping[str, str], name: str) -> bool:

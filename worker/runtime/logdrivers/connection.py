@@ -41,12 +41,12 @@ def parse_address(text: str, schemes: Collection[str], port: int) -> LogServerAd
         parts = urlsplit(prefix + text)
         address = LogServerAddress(parts.scheme, parts.hostname or "", parts.port or port, parts.path)
         if parts.username is not None:
-            raise InvalidArgument(f"invalid log address {masked!r}: log servers take no account")
+            raise InvalidArgument(f"invalid log address {masked!r}: must not contain credentials")
     except ValueError:
         address = LogServerAddress("")
     local = address.scheme.startswith("unix")
     if address.scheme not in schemes or not (address.path if local else address.host):
-        raise InvalidArgument(f"invalid log address {masked!r}: it looks like {format_address_examples(schemes)}")
+        raise InvalidArgument(f"invalid log address {masked!r}: expected {format_address_examples(schemes)}")
     return address
 
 
@@ -102,11 +102,11 @@ class LogServerConnection:
             elif self._streams is not None:
                 reader, writer = self._streams
                 if reader.at_eof():
-                    raise ConnectionResetError("the log server has closed the connection")
+                    raise ConnectionResetError("connection closed by the log server")
                 writer.write(data)
                 await writer.drain()
             else:
-                raise ConnectionError("there is no connection to the log server")
+                raise ConnectionError("not connected to the log server")
 
     async def _send_datagram(self, sock: socket.socket, data: bytes) -> None:
         """Send a datagram. If it is refused, the next connection tries another address.
@@ -123,7 +123,7 @@ class LogServerConnection:
             raise
 
     async def read(self, seconds: float) -> bytes:
-        """Return the server's next bytes within `seconds`, or b"" at EOF. Raises OSError."""
+        """Return the server's next bytes within `timeout` seconds, or b"" at EOF. Raises OSError."""
         assert self._streams is not None
         async with asyncio.timeout(seconds):
             return await self._streams[0].read(4096)

@@ -55,7 +55,6 @@ class FileLogDriver:
             raise
 
     def _is_current_file(self) -> bool:
-        """Return whether the path still refers to the open file."""
         try:
             return self._fd >= 0 and os.path.samestat(os.fstat(self._fd), os.stat(self._path))
         except FileNotFoundError:

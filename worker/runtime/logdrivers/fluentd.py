@@ -84,7 +84,7 @@ class FluentdDriver:
         except msgspec.DecodeError:
             acked = False
         if not acked:
-            raise ConnectionError("the log server did not say that the lines arrived")
+            raise ConnectionError("log server did not acknowledge the chunk")
         self._unacked = (), ""
 
 

@@ -36,7 +36,9 @@ class GelfDriver:
             raise InvalidArgument(f"gelf: invalid compression type {self._compression!r}: use gzip, zlib or none")
         self._compression_level = int_option(options, "gelf-compression-level", 1)
         if not -1 <= self._compression_level <= 9:
-            raise InvalidArgument(f"gelf: invalid compression level {self._compression_level}: it is from -1 to 9")
+            raise InvalidArgument(
+                f"gelf: invalid compression level {self._compression_level}: must be between -1 and 9"
+            )
         self._fields = {
             **{f"_{name}": value for name, value in origin.details.items()},
             "version": "1.1",

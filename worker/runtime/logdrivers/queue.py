@@ -72,13 +72,13 @@ class LogQueue:
             self._on_write_error(error)
             return
         if self._failing:
-            log.info("written again", log=self._name)
+            log.info("resumed writing log", log=self._name)
         self._failing = False
         self._dequeue_written(lines, lost)
 
     def _on_write_error(self, error: OSError) -> None:
         if not self._failing:
-            log.warning("cannot be written, trying again", log=self._name, error=str(error) or "it does not answer")
+            log.warning("failed to write log, will retry", log=self._name, error=str(error) or "no response")
         self._failing = True
         self._is_open = False
         self._driver.close()

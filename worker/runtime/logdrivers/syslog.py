@@ -52,7 +52,7 @@ class SyslogDriver:
 
     async def send(self, lines: Sequence[LogLine]) -> None:
         if self._connection is None:
-            raise ConnectionError("there is no connection to the log server")
+            raise ConnectionError("not connected to the log server")
         if self._connection.is_datagram:
             for line in split_long_lines(lines):
                 await _send_datagram(self._connection, self._format_message(line))
@@ -96,7 +96,7 @@ def _parse_facility(name: str) -> int:
     if name.isdecimal() and int(name) < len(_FACILITIES):
         return int(name)
     raise InvalidArgument(
-        f"invalid syslog facility {name!r}: it is a name as daemon or local0, or a number from 0 to 23"
+        f"invalid syslog facility {name!r}: must be a name such as daemon or local0, or a number between 0 and 23"
     )
 
 
@@ -109,7 +109,7 @@ def _tls_context(options: Mapping[str, str]) -> ssl.SSLContext:
     except OSError as error:  # includes ssl.SSLError
         paths = ", ".join(filter(None, files))
         missing = next((file for file in files if file and not Path(file).exists()), "")
-        raise InvalidArgument(f"the log driver's certificates cannot be used: {missing or paths}: {error}") from None
+        raise InvalidArgument(f"failed to load syslog TLS certificates: {missing or paths}: {error}") from None
     # Docker treats any value as true, so values such as "yes" must keep working.
     if options.get("syslog-tls-skip-verify", "").lower() not in FALSE_VALUES:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

@@ -32,10 +32,7 @@ _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, 
 
 
 class ReplicaBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Requests a backup to the named `target` with snapshot tag `tag`.
-
-    `since` is the oldest acceptable replica time, on the primary's clock.
-    """
+    """Requests a backup to `target`. `since` is the oldest acceptable replica time, on the primary's clock."""
 
     target: str
     tag: str
@@ -52,7 +49,7 @@ class ReplicaBackups:
 
     async def back_up(self, name: str, target: Target, tag: str) -> ProgressMessages:
         """Back up from the first replica that succeeds. Raises ShoalError if none does."""
-        error: ShoalError = Unavailable(f"no other node has a copy of volume {name}")
+        error: ShoalError = Unavailable(f"volume {name} has no replica on another node")
         for node_id, address in self._replicator.consistent_replicas(name):
             try:
                 async with (
@@ -64,7 +61,9 @@ class ReplicaBackups:
                         yield message
                 return
             except (aiohttp.ClientError, OSError, ShoalError) as failure:
-                error = Unavailable(f"the copy on node {node_id} was not saved: {describe_request_error(failure)}")
+                error = Unavailable(
+                    f"failed to back up the replica on node {node_id}: {describe_request_error(failure)}"
+                )
         raise error
 
     async def _request_backup(self, name: str, address: str, target: Target, tag: str) -> ProgressMessages:
@@ -79,7 +78,7 @@ class ReplicaBackups:
                     raise error_from_status(last["status"], last["error"])
                 yield last
         if "aux" not in last:
-            raise Unavailable("its answer was cut short")
+            raise Unavailable("the response was truncated")
 
     # -- on the replica node
 
@@ -92,13 +91,13 @@ class ReplicaBackups:
         try:
             spec = msgspec.json.decode(await request.read(), type=ReplicaBackupRequest)
         except msgspec.MsgspecError as error:
-            raise InvalidArgument(f"what is to be saved cannot be read: {error}") from None
+            raise InvalidArgument(f"invalid backup request: {error}") from None
         return await http.stream_response(request, self._stream_backup(name, spec, peer.node_id), whole=True)
 
     def _assigned_target(self, name: str) -> Target:
         """Return a target that the managers assigned to this node. Raises NotFound."""
         if name not in self._backups.targets.assigned:
-            raise NotFound(f"the managers have not told this node of target {name}", ("target", name))
+            raise NotFound(f"backup target {name} is not assigned to this node", ("target", name))
         return self._backups.targets.find(name)
 
     async def _stream_backup(self, name: str, spec: ReplicaBackupRequest, primary: str) -> AsyncGenerator[bytes, None]:

@@ -35,11 +35,11 @@ from worker.volumes.base import FIRST_CREATED, first_creation_time
 
 log = structlog.get_logger()
 ProgressMessages = AsyncGenerator[dict[str, Any], None]
-_NEW_KEY_NOTICE = """The repository at {place} has a new key:
+_NEW_KEY_NOTICE = """Generated a new key for the repository at {place}:
 
     {key}
 
-Keep it in another place than this node: without it, nobody can read the backups.
+Store it somewhere other than this node. The backups cannot be restored without it.
 
 """
 CLUSTER_TAG_PREFIX = "cluster-"  # marks scheduled backups
@@ -48,10 +48,7 @@ TargetRef = str | Target  # a user-supplied name or URL, or a target from a mana
 
 
 class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """Describes one backup.
-
-    `node` is the ID of the node that made it. Snapshots with the same cluster tag share an origin across failovers.
-    """
+    """Describes one backup, made by node ID `node`. Snapshots with the same cluster tag share an origin across failovers."""
 
     id: str = msgspec.field(name="ID")
     volume: str
@@ -87,7 +84,7 @@ class _ResticSnapshot(msgspec.Struct, frozen=True):
 
 class BackupOperations:
     def __init__(self, engine: Engine, node: Callable[[], str], cluster: Callable[[], str]) -> None:
-        """Take `node` and `cluster` as callables, because both IDs change when the node joins another cluster."""
+        """Take the IDs as callables, because both change when the node joins another cluster."""
         self._engine = engine
         self._node_id = node
         self._cluster_id = cluster
@@ -145,12 +142,12 @@ class BackupOperations:
                         yield message
                 return
             except ShoalError as error:
-                log.info("a volume is saved where it is", volume=name, reason=error.message)
+                log.info("no usable replica, backing up the volume on its primary", volume=name, reason=error.message)
         yield _progress_message(name, "Copying")
         async with stage_volume(self._engine, name, self.backup_hooks) as staged:
             if staged.held:
                 containers = "1 container" if staged.held == 1 else f"{staged.held} containers"
-                yield _progress_message(name, f"Copied, {containers} stood still for {staged.seconds:.1f} s")
+                yield _progress_message(name, f"Copied, {containers} paused for {staged.seconds:.1f} s")
             # Staged files are new, so their inodes and ctimes are meaningless. --force makes restic read them all; it still
             # uploads only new data.
             options = "--force", *(("--tag", tag) if tag else ())
@@ -159,10 +156,7 @@ class BackupOperations:
                     yield message
 
     async def back_up_directory(self, name: str, directory: Path, target: Target, *options: str) -> ProgressMessages:
-        """Save `directory`, which must not change during the call, as a new snapshot of the volume.
-
-        `options` are passed to `restic backup`.
-        """
+        """Back up `directory`, which must not change during the call. `options` are passed to `restic backup`."""
         restic, summary = self._restic(target), dict[str, Any]()
         arguments = "backup", *options, f"{VOLUMES_ROOT}/{name}"
         async with aclosing(restic.stream_json(*arguments, name=name, folder=directory)) as documents:
@@ -177,9 +171,11 @@ class BackupOperations:
         yield _progress_message(name, "Saved")
         if restic.failed_nodes:
             yield {
-                "status": f"Not on all nodes of the target yet, the others pass it on later: {describe_node_errors(restic.failed_nodes)}"
+                "status": (
+                    f"Some nodes of the target missed this backup and will be synced later: {describe_node_errors(restic.failed_nodes)}"
+                )
             }
-        yield {"status": f"Volume {name} is saved as snapshot {snapshot[:8]}"}
+        yield {"status": f"Backed up volume {name} as snapshot {snapshot[:8]}"}
         yield {"aux": {"ID": snapshot, "Size": size, "Added": summary.get("data_added", 0)}}
 
     async def ensure_repository(self, target: Target) -> None:
@@ -206,7 +202,8 @@ class BackupOperations:
         except NotFound as error:
             if target.begun:
                 raise NotFound(
-                    f"{error.message}. There was one before: is its disk mounted? To begin anew, use `shoal volume target rm {target.name}`"
+                    f"{error.message}. The repository existed before: check that its disk is mounted, or run `shoal "
+                    f"volume target rm {target.name}` to start over"
                 ) from None
             self.targets.save(keyed)  # before init: a repository is unreadable if its key is lost
             await self._restic(keyed).run("init")
@@ -220,9 +217,7 @@ class BackupOperations:
         except Forbidden:
             if known:
                 raise
-            raise Forbidden(
-                f"this node does not know the key of the repository at {target.location}: give it by --key-file"
-            ) from None
+            raise Forbidden(f"this node has no key for the repository at {target.location}: pass --key-file") from None
 
     def _mark_initialized(self, target: Target) -> Target:
         initialized = replace(target, begun=True)
@@ -279,8 +274,7 @@ class BackupOperations:
         to = to or name
         if not set_aside and to in self._engine.volumes.names():
             raise Conflict(
-                f"a volume named {to} is there already, and a restore writes over nothing: choose another name by --to, or set it aside "
-                "by --set-aside",
+                f"volume {to} already exists: restore under another name with --to, or pass --set-aside to rename the existing volume",
                 ("volume", to),
             )
         target = await self._open_existing(ref, key)
@@ -300,7 +294,9 @@ class BackupOperations:
                             to, "Restoring", document.get("bytes_restored", 0), document.get("total_bytes", 0)
                         )
         yield _progress_message(to, "Restored")
-        yield {"status": f"Volume {to} is as {name} was at {snapshot.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"}
+        yield {
+            "status": f"Restored volume {to} from the backup of {name} taken at {snapshot.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
+        }
 
     async def check(self, ref: TargetRef, *, data: bool = False, key: str = "") -> ProgressMessages:
         """Check the repository's integrity. With `data`, also read and verify all stored data."""
@@ -335,19 +331,18 @@ class BackupOperations:
 def select_snapshot(
     snapshots: Sequence[BackupSnapshot], name: str, *, own: Collection[str], node: str, latest: datetime | None
 ) -> BackupSnapshot:
-    """Select the newest snapshot no later than `latest`, preferring origins in `own`.
-
+    """Select the newest snapshot no later than `latest`, preferring `own_origins`.
     Raises NotFound if none matches, or Conflict if the choice is ambiguous.
     """
     matches = [item for item in snapshots if item.node.startswith(node) and (latest is None or item.time <= latest)]
     if not matches:
-        first = f": the first is of {snapshots[0].time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if snapshots else ""
-        raise NotFound(f"there is no such snapshot of volume {name}{first}", ("volume", name))
+        first = f": the oldest was taken at {snapshots[0].time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if snapshots else ""
+        raise NotFound(f"no matching snapshot of volume {name}{first}", ("volume", name))
     preferred = [item for item in matches if item.origin in own]
     nodes = {item.node for item in matches}
     if not preferred and len(nodes) > 1 and len({item.origin for item in matches}) > 1:
         raise Conflict(
-            f"several nodes have snapshots of a volume {name}: choose one by --node: {', '.join(sorted(nodes))}"
+            f"volume {name} has snapshots from several nodes ({', '.join(sorted(nodes))}): choose one with --node"
         )
     newest, series = (preferred or matches)[-1], assign_series(snapshots)
     if not node and preferred and _has_foreign_series(matches, newest, own, series):

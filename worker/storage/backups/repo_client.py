@@ -33,7 +33,7 @@ class RepoClient:
             try:
                 return msgspec.json.decode(await response.read(), type=list[RepoFile])
             except msgspec.MsgspecError as error:
-                raise Unavailable(f"its answer cannot be read: {error}") from None
+                raise Unavailable(f"invalid response: {error}") from None
 
     def open(
         self, method: str, file: str, headers: dict[str, str] | None = None

@@ -62,10 +62,7 @@ class RepoFile(msgspec.Struct, frozen=True):
 
 
 class RepoStore:
-    """Serves the repositories that this node hosts.
-
-    `node_id` returns the current node ID. `sync_needed` is set when a snapshot arrives.
-    """
+    """Serves the repositories that this node hosts. `sync_needed` is set when a snapshot arrives."""
 
     def __init__(self, folder: Path, node_id: Callable[[], str]) -> None:
         self.sync_needed = asyncio.Event()
@@ -79,7 +76,6 @@ class RepoStore:
         shutil.rmtree(self._upload_dir, ignore_errors=True)
 
     def set_desired(self, targets: Mapping[str, Target]) -> None:
-        """Apply the targets from this node's assignments, keyed by name."""
         local_id = self._node_id()
         self._targets = {
             name: target for name, target in targets.items() if local_id in [node.node_id for node in target.places]
@@ -103,9 +99,7 @@ class RepoStore:
             self._targets_changed.clear()
             await wait_event(_ASSIGNMENT_WAIT_TIMEOUT, self._targets_changed)
         if name not in self._targets:
-            raise Unavailable(
-                f"the managers have not told this node to keep backups of target {name}", ("target", name)
-            )
+            raise Unavailable(f"this node is not assigned to host backup target {name}", ("target", name))
         return self._targets[name]
 
     async def _repository_dir(self, request: web.Request) -> Path:
@@ -118,7 +112,9 @@ class RepoStore:
     async def _handle_download(self, request: web.Request, _: Peer) -> web.StreamResponse:
         path = _file_path(await self._repository_dir(request), request.match_info["file"])
         if not path.is_file():
-            raise NotFound(f"this node has no {request.match_info['file']} of target {request.match_info['target']}")
+            raise NotFound(
+                f"file {request.match_info['file']} of backup target {request.match_info['target']} does not exist on this node"
+            )
         return web.FileResponse(path)
 
     async def _handle_upload(self, request: web.Request, peer: Peer) -> web.Response:
@@ -126,7 +122,7 @@ class RepoStore:
         target, file = await self._resolve_target(request), request.match_info["file"]
         repository = self._directory / target.name
         if request.content_length is None:
-            raise InvalidArgument("the length of the body is missing")
+            raise InvalidArgument("the Content-Length header is required")
         ensure_private_dir(self._upload_dir)
         require_free_space(self._directory, request.content_length, "a backup")
         temp = self._upload_dir / hex_id()
@@ -134,7 +130,7 @@ class RepoStore:
             with translate_disk_full("a backup"):
                 digest = await _receive_file(temp, request.content_length, request.content.iter_any())
                 if file != CONFIG and not file.endswith(digest):
-                    raise InvalidArgument(f"{file} was damaged on its way")
+                    raise InvalidArgument(f"checksum mismatch for {file}: the upload was corrupted")
                 async with self._locks[file]:
                     if peer.node_id == target.places[0].node_id or _file_path(repository, file) not in self._tombstones:
                         await run_in_thread_shielded(_commit_upload, temp, repository, file)
@@ -147,7 +143,10 @@ class RepoStore:
     async def _handle_delete(self, request: web.Request, peer: Peer) -> web.Response:
         target, file = await self._resolve_target(request), request.match_info["file"]
         if not file.startswith(LOCKS) and peer.node_id != target.places[0].node_id:
-            raise Forbidden(f"node {peer.node_id} cannot remove backups here", ("node", peer.node_id))
+            raise Forbidden(
+                f"node {peer.node_id} is not allowed to delete backups: only the target's first node is",
+                ("node", peer.node_id),
+            )
         path = _file_path(self._directory / target.name, file)
         async with self._locks[file]:
             if file != CONFIG and not file.startswith(LOCKS):
@@ -155,7 +154,7 @@ class RepoStore:
             try:
                 path.unlink()
             except FileNotFoundError:
-                raise NotFound(f"{file} is gone already") from None
+                raise NotFound(f"file {file} does not exist") from None
         return http.empty_response(200)
 
     def _add_tombstone(self, path: Path) -> None:
@@ -190,7 +189,7 @@ async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> 
     finally:
         os.close(fd)
     if size:
-        raise Unavailable("the connection broke off")
+        raise Unavailable("the connection closed before the upload was complete")
     return digest.hexdigest()
 
 
@@ -213,6 +212,6 @@ def _commit_upload(temp: Path, repository: Path, file: str) -> None:
     except FileExistsError:
         if path.read_bytes() != temp.read_bytes():
             raise Forbidden(
-                f"another repository is at {repository}: remove that folder, or choose another name"
+                f"a different repository already exists at {repository}: remove that directory, or choose another target name"
             ) from None
     sync_directory(path.parent)

@@ -45,7 +45,7 @@ class _RetentionInputs(NamedTuple):
 
 
 class RepoSync:
-    """Maintains the repositories that this node hosts. `node_id` returns the current node ID."""
+    """Maintains the repositories that this node hosts."""
 
     def __init__(
         self, backups: BackupOperations, depot: RepoStore, peers: PeerClient, node_id: Callable[[], str]
@@ -60,7 +60,6 @@ class RepoSync:
         self._failures: dict[str, tuple[int, str]] = {}  # consecutive failure count and last error
 
     def set_desired(self, targets: Mapping[str, Target]) -> None:
-        """Apply the targets from this node's assignments, keyed by name."""
         if targets is not self._targets:
             self._targets = targets
             self._repo_store.set_desired(targets)
@@ -94,10 +93,10 @@ class RepoSync:
             if not rank:
                 await self._apply_retention(target, snapshots)
         except Conflict as error:
-            log.info("old backups stay for now", target=target.name, error=error.message)
+            log.info("repository is locked, postponing retention", target=target.name, error=error.message)
             return LOCKED_RETRY_DELAY
         except (*REPO_ERRORS, msgspec.MsgspecError) as error:
-            log.warning("backups were not looked after", target=target.name, error=str(error))
+            log.warning("repository maintenance failed", target=target.name, error=str(error))
             self._failures[target.name] = self._failures.get(target.name, (0, ""))[0] + 1, str(error)
             return RETRY_DELAY
         self._failures.pop(target.name, None)
@@ -123,8 +122,8 @@ class RepoSync:
                 yield Finding(
                     level=WARNING,
                     topic="backups",
-                    text=f"backups at target {name} are not on all of its nodes, or old ones stay: {error}",
-                    next=f"start the node, free space on it, or check the target by `shoal volume check {name}`",
+                    text=f"failed to sync backup target {name} between its nodes or to remove expired backups: {error}",
+                    next=f"make sure that its nodes are running and have free space, or run `shoal volume check {name}`",
                 )
 
 
@@ -143,7 +142,7 @@ async def sync_repositories(remotes: Sequence[RepoClient]) -> frozenset[str]:
         except REPO_ERRORS as error:
             failed[remote] = error
     if len({listing[CONFIG] for listing in listings.values() if CONFIG in listing}) > 1:
-        raise Unavailable("nodes keep different repositories: remove the folder of the one that is not wanted")
+        raise Unavailable("the target's nodes hold different repositories: remove the directory of the unwanted one")
     for remote, listing in listings.items():
         try:
             for kind in (CONFIG, *_SYNCED_FILE_TYPES):

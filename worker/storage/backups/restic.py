@@ -35,16 +35,18 @@ from worker.storage.backups.subprocesses import (
 _EXIT_NO_REPOSITORY, _EXIT_LOCKED, _EXIT_WRONG_KEY = 10, 11, 12
 DELETE_FORBIDDEN_MESSAGE = "blob not removed, server response: 403"
 _KNOWN_ERRORS: Sequence[tuple[str, int, type[ShoalError], str]] = (  # stderr text, exit code, error type, message
-    ("wrong password", _EXIT_WRONG_KEY, Forbidden, "the key does not open the repository at {place}: give the right one by --key-file"),
-    ("is there a repository at", _EXIT_NO_REPOSITORY, NotFound, "there is no repository at {place}, or it cannot be read: {said}"),
+    ("wrong password", _EXIT_WRONG_KEY, Forbidden, "wrong key for the repository at {place}: pass the correct one with --key-file"),
+    ("is there a repository at", _EXIT_NO_REPOSITORY, NotFound, "the repository at {place} does not exist or is unreadable: {said}"),
     ("already locked", _EXIT_LOCKED, Conflict,
      "the repository at {place} is locked by another operation: try again later. A failed node's lock expires after 30 minutes"),
-    ("no space left on device", 0, NoSpace, "the disk that holds {place} is full: free some space, or choose another target"),
+    ("no space left on device", 0, NoSpace, "no space left on the disk that holds {place}: free some space, or choose another target"),
     (DELETE_FORBIDDEN_MESSAGE, 0, Forbidden,
-        "the server of {place} lets nothing be removed: take `keep` out of the plan, and remove old backups there"),
+        "the server at {place} does not allow deletion: remove `keep` from the backup schedule, and delete old backups on the server"),
     ("host key verification failed", 0, Unavailable,
-     "root on this node does not know the server of {place}: connect to it once by ssh as root, then try again"),
-    ("permission denied (", 0, Forbidden, "the server of {place} does not let root on this node in: give it root's ssh key"),
+     "SSH host key verification failed for {place}: connect to the server once with ssh as root on this node, then try again"),
+    ("permission denied (", 0, Forbidden, (
+        "SSH authentication failed for {place}: authorize the SSH key of this node's root user on the server"
+    )),
 )  # fmt: skip
 _ERROR_PREFIX = re.compile(r"^(Fatal: |Error: )+")
 
@@ -67,11 +69,9 @@ class Restic:
     async def stream_lines(
         self, *arguments: str, name: str = "", folder: Path | None = None
     ) -> AsyncGenerator[bytes, None]:
-        """Run restic and yield its output lines. `folder` is mounted at /volumes/NAME. Raises ShoalError on failure.
-
-        If the repository is locked, stale locks are removed and the command runs once more. `restic unlock` removes a lock only
-        if its process on this node has exited, or if it was not refreshed for 30 minutes. Live processes refresh their locks
-        every 5 minutes.
+        """Run restic and yield its output lines. `directory` is mounted at /volumes/NAME. Raises ShoalError on failure.
+        If the repository is locked, stale locks are removed and the command runs once more. `restic unlock` removes a lock only if its
+        process on this node has exited, or if it was not refreshed for 30 minutes. Live processes refresh their locks every 5 minutes.
         """
         try:
             async with aclosing(self._run_once(*arguments, name=name, folder=folder)) as output:
@@ -123,7 +123,6 @@ class Restic:
         return b"\n".join([line async for line in self.stream_lines(*arguments)])
 
     async def stream_json(self, *arguments: str, name: str, folder: Path) -> AsyncGenerator[dict[str, Any], None]:
-        """Run restic with --json and yield its decoded messages."""
         async for line in self.stream_lines("--json", *arguments, name=name, folder=folder):
             if line.startswith(b"{"):
                 yield msgspec.json.decode(line, type=dict[str, Any])
@@ -141,11 +140,10 @@ class Restic:
 
 
 def translate_restic_error(code: int, stderr: str, location: str) -> ShoalError:
-    """Convert restic's exit code and stderr into a user-facing error."""
     detail = " ".join(
         _ERROR_PREFIX.sub("", line) for line in stderr.partition("\nIs there a")[0].splitlines() if line.strip()
     )
     for pattern, exit_code, kind, template in _KNOWN_ERRORS:
         if code == exit_code or pattern in stderr.lower():
             return kind(template.format(place=location, said=detail))
-    return ShoalError(f"restic failed at {location} with exit code {code}: {detail}")
+    return ShoalError(f"restic exited with code {code} for the repository at {location}: {detail}")

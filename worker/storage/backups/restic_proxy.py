@@ -73,7 +73,7 @@ class ResticProxy:
         """Require this run's password, because other local users can also reach the loopback interface."""
         expected = b"Basic " + b64encode(f"{_USER}:{self._password}".encode())
         if not hmac.compare_digest(request.headers.get("Authorization", "").encode(), expected):
-            raise Unauthorized("this address is for one run of restic")
+            raise Unauthorized("invalid credentials for the restic proxy")
         return await handler(request)
 
     def _require_available_nodes(self) -> list[RepoClient]:
@@ -84,7 +84,8 @@ class ResticProxy:
             kind = type(last[0]) if last and isinstance(last[0], ShoalError) else Unavailable
             raise self._abort(
                 kind(
-                    f"no node can keep backups: {describe_node_errors(self.failed_nodes) or 'all of them have left the cluster'}"
+                    "no node of the backup target is available: "
+                    f"{describe_node_errors(self.failed_nodes) or 'all of them have left the cluster'}"
                 )
             )
         return available
@@ -129,16 +130,13 @@ class ResticProxy:
         except REPO_ERRORS as error:
             self._exclude_node(remote, error)
             raise Unavailable(
-                f"the connection to node {remote.node.host} has ended: {describe_request_error(error)}"
+                f"lost the connection to node {remote.node.host}: {describe_request_error(error)}"
             ) from None
 
     async def _open_on_any_node(
         self, request: web.Request, stack: AsyncExitStack
     ) -> tuple[RepoClient, aiohttp.ClientResponse]:
-        """Return the response of the first node that has the file.
-
-        Raises NotFound if no node has it, or Unavailable if a failed node might.
-        """
+        """Return the first node's response that has the file. Raises NotFound, or Unavailable if a failed node might have it."""
         file = request.match_info["file"]
         headers = {"Range": request.headers["Range"]} if "Range" in request.headers else {}
         for remote in self._require_available_nodes():
@@ -151,13 +149,12 @@ class ResticProxy:
         if self.failed_nodes and not file.startswith(LOCKS):
             raise self._abort(
                 Unavailable(
-                    f"a part of the backups is on a node that is away: {describe_node_errors(self.failed_nodes)}"
+                    f"required backup data may be on an unavailable node: {describe_node_errors(self.failed_nodes)}"
                 )
             )
-        raise NotFound(f"no node has {file}")
+        raise NotFound(f"file {file} does not exist on any node")
 
     async def _handle_upload(self, request: web.Request) -> web.Response:
-        """Upload the file to all available nodes."""
         file, size = request.match_info["file"], request.content_length or 0
         uploads = [(remote, _UploadBuffer()) for remote in self._require_available_nodes()]
         try:
@@ -204,7 +201,9 @@ class ResticProxy:
     def _check_removal(self, file: str) -> None:
         if self.failed_nodes and not file.startswith(LOCKS):
             raise self._abort(
-                Unavailable(f"old backups stay while a node is away: {describe_node_errors(self.failed_nodes)}")
+                Unavailable(
+                    f"cannot delete old backups while a node is unavailable: {describe_node_errors(self.failed_nodes)}"
+                )
             )
 
 

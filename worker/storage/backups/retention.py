@@ -33,8 +33,6 @@ class _ForgetGroup(msgspec.Struct, frozen=True):
 
 
 class NodeSnapshot(Protocol):
-    """Exposes the snapshot fields that `elect_pruner` needs."""
-
     @property
     def node(self) -> str: ...
 

@@ -38,11 +38,7 @@ class ActivePlan(NamedTuple):
 
 
 class BackupScheduler:
-    """Executes backup plans.
-
-    `node` returns the node ID, and `volumes` the epoch of each local volume by name. `on_change` is called when a plan or its
-    status changes.
-    """
+    """Runs scheduled backups. `on_change` is called when a schedule or its status changes."""
 
     def __init__(
         self,
@@ -110,7 +106,7 @@ class BackupScheduler:
                 return
             after = await self._back_up(name, plan, replace(before, tried=started))
         except _BACKUP_ERRORS as error:
-            log.warning("volume was not saved", volume=name, target=plan.to, error=str(error))
+            log.warning("backup failed", volume=name, target=plan.to, error=str(error))
             await self._record_status(
                 name, replace(before, tried=started, failures=before.failures + 1, trouble=str(error))
             )
@@ -132,18 +128,15 @@ class BackupScheduler:
             async for message in messages:
                 size = message.get("aux", {}).get("Size", size)
         seconds = self._clock() - before.tried
-        log.info("volume is saved", volume=name, target=plan.to, seconds=round(seconds, 1), size=size)
+        log.info("backup completed", volume=name, target=plan.to, seconds=round(seconds, 1), size=size)
         return replace(before, began=before.tried, seconds=seconds, size=size, failures=0, trouble="")
 
     def _resolve_target(self, plan: BackupPlan) -> Target:
-        """Return the plan's target.
-
-        Raises NotFound, or Conflict if it has no key, because a generated key could not be shown to the user.
-        """
+        """Raises NotFound, or Conflict if the target has no key, because a generated key could not be shown to the user."""
         target = self.backups.targets.find(plan.to)
         if not target.key:
             raise Conflict(
-                f"{plan.to} has no key that somebody knows: use `shoal volume target add NAME {plan.to}`, and NAME in the plan"
+                f"backup target {plan.to} has no key: run `shoal volume target add NAME {plan.to}`, and use NAME in the backup schedule"
             )
         return target
 
@@ -163,8 +156,8 @@ class BackupScheduler:
                 await retry_while_locked(lambda: self.backups.prune_if_responsible(plan.to))
                 self._last_maintenance_times[plan.to] = self._clock()
         except _BACKUP_ERRORS as error:
-            log.warning("old backups stay", volume=name, target=plan.to, error=str(error))
-            return "" if isinstance(error, Conflict) else f"old backups stay: {error}"
+            log.warning("failed to remove expired backups", volume=name, target=plan.to, error=str(error))
+            return "" if isinstance(error, Conflict) else f"failed to remove expired backups: {error}"
         return ""
 
     async def _record_status(self, name: str, status: BackupStatus) -> None:
@@ -174,7 +167,7 @@ class BackupScheduler:
         try:
             await asyncio.to_thread(_save_statuses, self._file, self._statuses)
         except OSError as error:
-            log.warning("what became of backups is not on the disk", error=str(error))
+            log.warning("failed to persist backup status", error=str(error))
 
 
 def _load_statuses(file: Path) -> dict[str, BackupStatus]:

@@ -37,11 +37,9 @@ class BackupService:
         self._repo_sync = RepoSync(self.backups, self._repo_store, peers, node)
 
     def routes(self) -> Sequence[PeerRoute]:
-        """Return the routes to serve on the peer port."""
         return [*self._repo_store.routes(), self._replica_backups.route()]
 
     def set_desired(self, placements: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
-        """Apply this node's assignments: placements by ID and targets by name."""
         self.scheduler.set_desired(placements, targets)
         self._repo_sync.set_desired(targets)
 
@@ -54,4 +52,4 @@ class BackupService:
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(supervise("backups", self.scheduler.run), name="backups")
-            group.create_task(supervise("kept backups", self._repo_sync.run), name="kept backups")
+            group.create_task(supervise("repository sync", self._repo_sync.run), name="repository sync")

@@ -35,7 +35,7 @@ BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeRe
 
 
 class StagingCopy(NamedTuple):
-    """Describes a staging copy. `held` containers were frozen for `seconds` to make it."""
+    """Describes a staging copy and the freeze that it required."""
 
     folder: Path
     held: int
@@ -102,7 +102,6 @@ def _sync_filesystem(directory: Path) -> None:
 
 
 def _can_reflink(source: Path, dest: Path) -> bool:
-    """Return whether files in `source` can be reflinked into `dest`."""
     return source.stat().st_dev == dest.stat().st_dev and supports_reflink(dest.parent)
 
 

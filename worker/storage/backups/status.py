@@ -19,14 +19,14 @@ _WARNING_THRESHOLD = 3  # consecutive failures; a single one may be a brief netw
 
 def backup_findings(plans: Mapping[str, ActivePlan], now: float) -> Iterator[Finding]:
     for name, (plan, status) in sorted(plans.items()):
-        step = f"`shoal volume backup {name}` tries it now, `shoal volume check {plan.to}` tells more of the target"
+        step = f"run `shoal volume backup {name}` to retry now, or `shoal volume check {plan.to}` to check the target"
         if is_overdue(plan, status, now):
             text = (
-                f"volume {name} was {_format_last_backup(status.began)}, "
-                f"though it is to be every {_format_interval(backup_interval(plan))}"
+                f"volume {name} was {_format_last_backup(status.began)}, but a backup is scheduled every "
+                f"{_format_interval(backup_interval(plan))}"
             )
         elif status.failures >= _WARNING_THRESHOLD or (status.trouble and not status.failures):
-            text = f"backups of volume {name} to {plan.to} have trouble"
+            text = f"scheduled backups of volume {name} to {plan.to} have errors"
         else:
             continue
         detail = f": {status.trouble}" if status.trouble else ""
@@ -34,7 +34,11 @@ def backup_findings(plans: Mapping[str, ActivePlan], now: float) -> Iterator[Fin
 
 
 def _format_last_backup(started: float) -> str:
-    return f"last saved on {datetime.fromtimestamp(started, UTC):%Y-%m-%d at %H:%M} UTC" if started else "never saved"
+    return (
+        f"last backed up on {datetime.fromtimestamp(started, UTC):%Y-%m-%d at %H:%M} UTC"
+        if started
+        else "never backed up"
+    )
 
 
 def _format_interval(seconds: float) -> str:
@@ -62,13 +66,25 @@ def backup_metrics(plans: Mapping[str, ActivePlan]) -> MetricsPage:
     page, statuses = MetricsPage("shoal_backup_"), {name: item.saved for name, item in plans.items()}
     last = {name: item.began or item.since for name, item in statuses.items()}
     add_gauge(
-        "last_seconds", "When the last good backup began, Unix time; before the first one, when its plan did", last
+        "last_seconds",
+        "Unix time at which the last successful backup started, or at which the schedule took effect if there is none",
+        last,
     )
     intervals = {name: backup_interval(item.plan) for name, item in plans.items()}
-    add_gauge("every_seconds", "Time between two backups, as the plan has it", intervals)
+    add_gauge("every_seconds", "Scheduled interval between backups", intervals)
     add_gauge(
-        "duration_seconds", "How long the last good one took", {name: item.seconds for name, item in statuses.items()}
+        "duration_seconds",
+        "Duration of the last successful backup",
+        {name: item.seconds for name, item in statuses.items()},
     )
-    add_gauge("size_bytes", "Size of the volume then", {name: item.size for name, item in statuses.items()})
-    add_gauge("failures", "Backups that failed since", {name: item.failures for name, item in statuses.items()})
+    add_gauge(
+        "size_bytes",
+        "Size of the volume at the last successful backup",
+        {name: item.size for name, item in statuses.items()},
+    )
+    add_gauge(
+        "failures",
+        "Number of failed backups since the last successful one",
+        {name: item.failures for name, item in statuses.items()},
+    )
     return page

@@ -26,14 +26,14 @@ def require_tools(*names: str) -> None:
         missing = " and ".join(tool.name for tool in absent)
         command = " ".join(requirements.install_command(absent))
         raise Unavailable(
-            f"this node lacks {missing}, which backups of volumes need: "
-            + (f"run `{command}`" if command else "install what is missing")
+            f"volume backups require {missing} on this node: "
+            + (f"run `{command}`" if command else "install the missing packages")
         )
 
 
 def create_stderr_file() -> BinaryIO:
     """Return an in-memory file for a process's stderr. A pipe would block the process once it filled up."""
-    return os.fdopen(os.memfd_create("complaints"), "w+b")
+    return os.fdopen(os.memfd_create("stderr"), "w+b")
 
 
 def read_stderr_tail(file: BinaryIO) -> str:
@@ -43,7 +43,7 @@ def read_stderr_tail(file: BinaryIO) -> str:
 
 @asynccontextmanager
 async def spawn_process(*command: str, env: Mapping[str, str], complaints: int) -> AsyncIterator[Process]:
-    """Run a command with stdout piped and stderr sent to the descriptor `complaints`. Terminate it when the block exits."""
+    """Run a command with stdout piped, and terminate it when the block exits."""
     process = await asyncio.create_subprocess_exec(
         *command, stdin=DEVNULL, stdout=PIPE, stderr=complaints, env={**os.environ, **env}, limit=_MAX_LINE_SIZE
     )
@@ -77,8 +77,7 @@ async def _terminate(process: Process) -> None:
 
 
 async def run_command(*command: str, fine: Collection[int] = (0,)) -> bytes:
-    """Run a command and return its stdout. Raises ShoalError with its stderr if the exit code is not in `fine`.
-
+    """Run a command and return its stdout. Raises ShoalError with its stderr if the exit code is not in `ok_codes`.
     The process dies with the daemon, which removes any partial output at its next start.
     """
     with create_stderr_file() as file:
@@ -89,8 +88,6 @@ async def run_command(*command: str, fine: Collection[int] = (0,)) -> bytes:
         stderr = read_stderr_tail(file)
     if process.returncode not in fine:
         if _NO_SPACE_MESSAGE in stderr.lower():
-            raise NoSpace(
-                "the disk has no room for a copy of the volume: a backup needs as much free space as the volume"
-            )
+            raise NoSpace("not enough disk space to stage the backup: it needs as much free space as the volume uses")
         raise ShoalError(f"{command[0]} failed with exit code {process.returncode}: {stderr}")
     return output

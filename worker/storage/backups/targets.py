@@ -35,13 +35,14 @@ class TargetStore:
         self._initialized_file = folder / "begun.json"
 
     def list(self) -> Sequence[Target]:
-        """Return the local targets, sorted by name."""
         return sorted(self._read().values(), key=lambda target: target.name)
 
     def find(self, text: str) -> Target:
         """Resolve a name, directory or URL. An unknown directory or URL yields a new target. Raises NotFound or InvalidArgument."""
         if not text:
-            raise InvalidArgument("no target is given, and no plan says one: name it by --to or --from")
+            raise InvalidArgument(
+                "no backup target specified, and no backup schedule provides one: pass --to or --from"
+            )
         if text in self.assigned:
             return self.resolve_cluster_target(self.assigned[text])
         targets = self._read()
@@ -49,13 +50,12 @@ class TargetStore:
             return targets[text]
         if "/" not in text and ":" not in text:
             raise NotFound(
-                f"no target is named {text!r}: `shoal volume target ls` shows all. A folder begins with /",
+                f"backup target {text!r} not found: run `shoal volume target ls` to list targets, or use an absolute path for a directory",
                 ("target", text),
             )
         return _find_by_repository(targets, text) or Target(name=text, repository=validate_local_repository(text))
 
     def find_key(self, repository: str) -> str:
-        """Return the repository's key if a local target has it, otherwise ""."""
         existing = _find_by_repository(self._read(), repository)
         return existing.key if existing else ""
 
@@ -73,7 +73,7 @@ class TargetStore:
         validate_local_repository(target.repository)
         targets = self._read()
         if target.name in targets:
-            raise Conflict(f"a target named {target.name} is there already: remove it first, or choose another name")
+            raise Conflict(f"backup target {target.name} already exists: remove it first, or choose another name")
         existing = _find_by_repository(targets, target.repository)
         if existing is not None:
             target = replace(target, key=target.key or existing.key, begun=existing.begun)
@@ -96,7 +96,9 @@ class TargetStore:
         """Remove a local target, leaving its repository intact. Raises NotFound."""
         targets = self._read()
         if name not in targets:
-            raise NotFound(f"no target is named {name!r}: `shoal volume target ls` shows all", ("target", name))
+            raise NotFound(
+                f"backup target {name!r} not found: run `shoal volume target ls` to list targets", ("target", name)
+            )
         del targets[name]
         self._write(targets)
 
@@ -125,7 +127,6 @@ def _repository_digest(repository: str) -> str:
 
 
 def validate_target(target: Target) -> None:
-    """Raise InvalidArgument if the target's name or repository is invalid."""
     check_name("target", target.name)
     validate_repository(target.repository)
 
@@ -134,19 +135,20 @@ def validate_local_repository(text: str) -> str:
     """Validate the repository of a local target, which cannot be cluster-hosted. Raises InvalidArgument."""
     if text.startswith(NODES_PREFIX):
         raise InvalidArgument(
-            f"only a cluster's managers know its nodes: use `shoal volume target add NAME {text}` on one, and NAME"
+            f"a repository on cluster nodes requires a named target: run `shoal volume target add NAME {text}` on a manager, then use NAME"
         )
     return validate_repository(text)
 
 
 def validate_repository(text: str) -> str:
-    """Return `text` if it is a usable repository path or URL. Raises InvalidArgument otherwise."""
     if not text.startswith("/") and not text.partition(":")[2]:
         raise InvalidArgument(
-            f"{text!r} is no place for backups: use a folder's whole path, or an address as s3:, sftp: or rest:"
+            f"invalid backup location {text!r}: use an absolute path, or a URL that starts with s3:, sftp: or rest:"
         )
     if text.startswith("-") or "\0" in text or f"{text}/".startswith(f"{VOLUMES_ROOT}/"):
-        raise InvalidArgument(f"{text!r} cannot be a place for backups: choose another one")
+        raise InvalidArgument(
+            f"invalid backup location {text!r}: it must not start with '-', contain a NUL byte or be under {VOLUMES_ROOT}"
+        )
     return text
 
 

@@ -16,11 +16,9 @@ PRUNE_INTERVAL = DEFAULT_INTERVAL
 
 
 class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """Records the outcome of a volume's backup plan.
-
-    `since` is when this node took over the plan. `began` is the start of the last successful backup (0 if none), `seconds` its
-    duration and `size` the volume's size in bytes. `tried` is the start of the last attempt, and `trouble` the last backup or
-    retention error.
+    """Records the outcome of a volume's scheduled backups.
+    `since` is when this node took over the schedule. `last_success_at` (0 if none) and `last_attempt_at` are start times. `seconds`
+    and `size` (in bytes) describe the last successful backup, and `error` is the last backup or retention error.
     """
 
     target: str

@@ -1,6 +1,6 @@
 """Fences replicated volumes, so that a failover never leaves two nodes writing to the same volume.
 
-Managers promote a replica once the primary has sent no heartbeat for the volume's failover timeout (`spec.after`). The primary
+Managers promote a replica once the primary has sent no heartbeat for the volume's failover timeout (`failover_after`). The primary
 must have stopped its writers by then, even if it is partitioned or its daemon has crashed. It therefore runs them under a lease:
 
 * The lease starts at the send time of the newest heartbeat that the leader has acknowledged, and expires SAFETY_MARGIN seconds

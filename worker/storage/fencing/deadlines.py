@@ -1,8 +1,6 @@
 """Computes fencing deadlines for tasks that write to replicated volumes. This module has no clock and no I/O.
-
-A volume's `after` is its failover timeout. Managers count it from when they received the last heartbeat, and the primary from
-when it sent that heartbeat. The primary's tasks are therefore dead at least SAFETY_MARGIN seconds before a replica can be
-promoted.
+Managers count a volume's `failover_after` from when they received the last heartbeat, and the primary from when it sent that
+heartbeat. The primary's tasks are therefore dead at least SAFETY_MARGIN seconds before a replica can be promoted.
 """
 
 from __future__ import annotations

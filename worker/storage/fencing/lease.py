@@ -44,12 +44,11 @@ def boot_time() -> float:
 
 
 def boot_id() -> str:
-    """Return the kernel's boot ID, which changes on every reboot."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
 class VolumeLease:
-    """Holds this node's lease on the replicated volumes for which it is the primary. `node_id` returns the current node ID."""
+    """Holds this node's lease on the replicated volumes for which it is the primary."""
 
     def __init__(self, engine: Engine, node_id: Callable[[], str], clock: Callable[[], float] = boot_time) -> None:
         self._engine = engine
@@ -67,7 +66,6 @@ class VolumeLease:
         )
 
     def set_desired(self, placements: Iterable[VolumeHome]) -> None:
-        """Apply the volume placements from this node's assignments."""
         self.placements = {placement.spec.name: placement for placement in placements}
         before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
         if self.leased_volumes or before:
@@ -120,13 +118,13 @@ class VolumeLease:
         while (remaining := self.time_remaining(container)) is None or remaining <= 0:
             if remaining is None:
                 raise Unavailable(
-                    f"volume {name} was moved, changed or removed while the task waited to start", ("volume", name)
+                    f"volume {name} was moved, changed or removed while the task was waiting to start", ("volume", name)
                 )
             self._lease_updated.clear()
             if not await wait_event(max(until - self._clock(), 0), self._lease_updated):
                 raise Unavailable(
-                    f"the managers do not answer, and may have started a copy of volume {name} on another node: "
-                    "the task can start here once they are heard again",
+                    f"the managers are unreachable and volume {name} may have failed over to another node: the task "
+                    "can start here once this node reconnects",
                     ("volume", name),
                 )
         self._write_deadlines()
@@ -152,7 +150,7 @@ class VolumeLease:
         """Return an explanation if the container was stopped by fencing, otherwise ""."""
         if container.is_alive or not (container.bundle / deadline_file.FENCED_MARKER).exists():
             return ""
-        return "ended because this node did not hear the managers, which may start a copy of its volumes elsewhere"
+        return "stopped by fencing: this node lost contact with the managers, so the task's volumes may fail over to another node"
 
     async def run(self) -> None:
         """Keep the deadline file current and the watchdog running while any task needs fencing."""
@@ -163,7 +161,7 @@ class VolumeLease:
             try:
                 await self._sync_watchdog()
             except (OSError, Unavailable, subprocess.SubprocessError) as error:
-                log.error("tasks whose volumes have copies would not end in time without this daemon", error=str(error))
+                log.error("failed to update the fencing watchdog", error=str(error))
             await wait_event(WATCHDOG_POLL_INTERVAL, self._deadlines_changed)
 
     async def _sync_watchdog(self) -> None:
@@ -202,7 +200,7 @@ class VolumeLease:
                 durable=False,
             )
         except OSError as error:
-            raise Unavailable(f"{self._directory} cannot be written: {error.strerror}") from None
+            raise Unavailable(f"failed to write fencing deadlines to {self._directory}: {error.strerror}") from None
         self._written_deadlines = entries
 
     def _publish_renewal(self) -> None:

@@ -63,13 +63,13 @@ class PeerLeaseClient:
             replicas = {*placement.copies, *placement.addresses} - {placement.node_id}
             await asyncio.gather(*(self._request_promise(placement, node_id) for node_id in sorted(replicas)))
         except ShoalError as error:
-            self._log_outcome(name, f"{error.message}: tasks with the volume end here soon")
+            self._log_outcome(name, f"{error.message}: tasks that write to the volume will be stopped soon")
             return
         self._log_outcome(name, "")
         self._lease.record_promises(placement, sent_at)
 
     async def _request_promise(self, placement: VolumeHome, node_id: str) -> None:
-        """Request a promise from one replica node. Raises ShoalError if it refuses or is unreachable."""
+        """Raises ShoalError if the node refuses or is unreachable."""
         promise = PromiseRequest(node_id, placement.spec.name, placement.number, placement.spec.after / SECOND)
         try:
             async with (
@@ -80,13 +80,17 @@ class PeerLeaseClient:
             ):
                 await read_or_raise(response)
         except (aiohttp.ClientError, OSError) as error:
-            raise Unavailable(f"node {node_id} does not answer ({type(error).__name__})") from None
+            raise Unavailable(f"node {node_id} is unreachable ({type(error).__name__})") from None
 
     def _log_outcome(self, name: str, error: str) -> None:
         if self._logged_errors.get(name) == error:
             return
         self._logged_errors[name] = error
         if error:
-            log.warning("no manager is heard, and a copy may take this node's place", volume=name, reason=error)
+            log.warning(
+                "managers are unreachable and peer lease renewal failed, volume may fail over",
+                volume=name,
+                reason=error,
+            )
         else:
-            log.warning("no manager is heard: all nodes with copies wait, and tasks go on", volume=name)
+            log.warning("managers are unreachable, lease renewed by the replica nodes", volume=name)

@@ -27,7 +27,7 @@ MAX_PROMISE_DURATION = 24 * 3600.0  # seconds
 
 
 class PromiseRequest(msgspec.Struct, frozen=True):
-    """Asks node `to` not to promote its replica of volume `name` for `seconds`. `number` is the epoch of the requesting primary."""
+    """Asks node `to` not to promote its replica of volume `name` for `seconds`. `epoch` is that of the requesting primary."""
 
     to: str
     name: str
@@ -36,10 +36,7 @@ class PromiseRequest(msgspec.Struct, frozen=True):
 
 
 class StoredPromises(msgspec.Struct):
-    """Holds the persisted promises.
-
-    `given` maps volume names to (expiry, duration) in seconds; expiries are relative to boot ID `boot`.
-    """
+    """Holds the persisted promises. `granted` maps volume names to (expiry, duration) in seconds, on the clock of boot ID `boot`."""
 
     boot: str = ""
     given: dict[str, tuple[float, float]] = {}
@@ -47,7 +44,7 @@ class StoredPromises(msgspec.Struct):
 
 class PeerLeaseServer:
     """Grants and tracks this node's promises.
-    `placements` returns the placements by volume name. `has_manager` returns whether a manager is reachable, and could therefore
+    `get_placements` returns the placements by volume name. `has_manager` returns whether a manager is reachable, and could therefore
     change them at any time.
     """
 
@@ -81,15 +78,17 @@ class PeerLeaseServer:
         """Record a promise in memory. Raises Conflict if this node must refuse it."""
         placement = self._get_placements().get(promise.name)
         if promise.to != self._node_id():
-            raise Conflict(f"this is not node {promise.to}")
+            raise Conflict(f"the lease request is addressed to another node ({promise.to})")
         if self._has_manager():
-            raise Conflict("this node hears a manager, and managers decide about the homes of volumes")
+            raise Conflict("lease refused: the replica node is connected to a manager")
         if (
             placement is None
             or placement.number > promise.number
             or (placement.number == promise.number and placement.node_id != caller)
         ):
-            raise Conflict(f"as far as this node knows, node {caller} is not the home of volume {promise.name}")
+            raise Conflict(
+                f"lease refused: the replica node does not recognize node {caller} as the primary of volume {promise.name}"
+            )
         now = self._clock()
         active = {name: entry for name, entry in self._promises.given.items() if entry[0] > now}
         if promise.name not in active or active[promise.name][0] < now + promise.seconds:
@@ -105,7 +104,6 @@ class PeerLeaseServer:
         return self._promises.given.get(name, (0.0, 0.0))[0] - self._clock()
 
     async def wait_until_promotable(self, name: str) -> None:
-        """Wait until no promise prevents this node from promoting its replica of the volume."""
         never = asyncio.Event()
         while (remaining := self.time_remaining(name)) > 0:
             await wait_event(remaining, never)
@@ -117,13 +115,13 @@ class PeerLeaseServer:
         try:
             promise = msgspec.json.decode(await request.read(), type=PromiseRequest)
         except msgspec.MsgspecError as error:
-            raise InvalidArgument(f"invalid message: {error}") from None
+            raise InvalidArgument(f"invalid lease request: {error}") from None
         if not 0 < promise.seconds <= MAX_PROMISE_DURATION:
-            raise InvalidArgument(f"nothing can be promised for {promise.seconds} seconds")
+            raise InvalidArgument(f"invalid lease duration: {promise.seconds} seconds")
         self.grant_promise(peer.node_id, promise)
         try:
             async with self._save_lock:
                 await asyncio.to_thread(self._save)
         except OSError as error:
-            raise Unavailable(f"this node cannot keep a promise: {error.strerror}") from None
+            raise Unavailable(f"failed to persist the peer lease: {error.strerror}") from None
         return http.empty_response()

@@ -148,7 +148,7 @@ class StepApplier:
         while length:
             chunk = data.read(min(length, _CHUNK_SIZE))
             if not chunk:
-                raise ShoalError(f"a part of the copy ends within {os.fsdecode(path)!r}")
+                raise ShoalError(f"replication segment is truncated in the data of {os.fsdecode(path)!r}")
             view = memoryview(chunk)
             while view:
                 written = os.pwrite(fd, view, offset)

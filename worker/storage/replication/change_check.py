@@ -10,7 +10,7 @@ MAX_ENTRIES = 5000  # files and directories
 
 
 class TreeSignature(NamedTuple):
-    """Summarizes a directory tree. `all` is a hash of all inode numbers and ctimes, and `newest` is the latest ctime in ns."""
+    """Summarizes a directory tree. `digest` is a hash of all inode numbers and ctimes, and `newest_ctime` is in ns."""
 
     all: int
     newest: int

@@ -71,10 +71,7 @@ async def start_scanner(
     timeless: bool,
     awaited: bool = False,
 ) -> AsyncIterator[ScannerProcess]:
-    """Start a scanner process; see VolumeScanner. Raises ShoalError or NoSpace.
-
-    `scratch` is an empty scratch directory. Segments are written to its SEGMENTS_DIR subdirectory.
-    """
+    """Start a scanner process that writes segments to SEGMENTS_DIR in the empty directory `scratch`. Raises ShoalError or NoSpace."""
     job = {
         "folder": str(directory),
         "known": previous and str(previous),
@@ -97,7 +94,7 @@ async def _read_response(process: Process) -> dict[str, Any]:
     assert process.stdout is not None
     line = await read_line(process.stdout)
     if not line.endswith(b"\n"):
-        raise ShoalError(f"the process that works on the volume ended with status {await process.wait()}")
+        raise ShoalError(f"the replication helper process exited with status {await process.wait()}")
     response: dict[str, Any] = json.loads(line)
     return response
 

@@ -38,7 +38,7 @@ class ReplicaClient:
             try:
                 return msgspec.json.decode(await response.read(), type=ReplicaStateResponse).id
             except msgspec.MsgspecError as error:
-                raise Unavailable(f"its answer cannot be read: {error}") from None
+                raise Unavailable(f"invalid response: {error}") from None
 
     async def fetch_manifest(self, key: bytes, path: Path) -> None:
         """Have the node scan its replica, and save the resulting manifest at `path`."""

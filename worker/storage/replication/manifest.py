@@ -26,17 +26,16 @@ _ZEROS = bytes(BLOCK_SIZE)
 
 class ManifestEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Describes one file, directory, link or device.
-
-    `path` is relative to the root, which is b"". `mode` includes the file type, and `target` is a symlink's target. For a hard
-    link, `first` is the first path to the same inode. `attributes` are xattrs, and `marks` are the concatenated block
-    fingerprints. `inode` and `changed` (ctime in ns) detect changes, and are meaningful only on the node that wrote the manifest.
+    `path` is relative to the root, which is b"". `mode` includes the file type, and `target` is a symlink's target. `hardlink_source`
+    is the first path to the same inode, and `fingerprints` holds one per block, concatenated. `inode` and `ctime_ns` detect changes,
+    and are meaningful only on the node that wrote the manifest.
     """
 
     path: bytes
     mode: int
     uid: int = 0
     gid: int = 0
-    modified: int = 0  # mtime in ns
+    modified: int = 0
     size: int = 0
     device: int = 0
     target: bytes = b""
@@ -64,10 +63,7 @@ class ManifestEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class BlockFingerprinter:
-    """Fingerprints blocks with GMAC, which is five times as fast as a hash.
-
-    Containers never learn the key, so collisions are negligible.
-    """
+    """Fingerprints blocks with GMAC, five times as fast as a hash. Containers never learn the key, so collisions are negligible."""
 
     def __init__(self, key: bytes) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -81,7 +77,6 @@ class BlockFingerprinter:
 
 
 def walk_order_key(path: bytes) -> list[bytes]:
-    """Return a key that sorts paths in walk order."""
     return path.split(b"/")
 
 

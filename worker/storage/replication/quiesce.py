@@ -28,14 +28,14 @@ async def quiesced(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
         await stack.enter_async_context(engine.volumes.lock_volume(name))
         writers = [container for container in find_writers(engine, name) if container.running and not container.paused]
         if any(container not in users for container in writers):
-            raise Unavailable(f"a container began to use volume {name} just now: try again")
+            raise Unavailable(f"a container started using volume {name} while its writers were being paused: try again")
         try:
             async with freeze_containers(writers):
                 yield writers
         except TimeoutError:
             raise Unavailable(
-                f"volume {name} was not copied: it changes so much that its containers would have to stand still for more than "
-                f"{MAX_FREEZE_SECONDS} seconds. Try again when less is written, or stop them meanwhile"
+                f"volume {name} changes too quickly to snapshot: its containers would be paused for more than "
+                f"{MAX_FREEZE_SECONDS} seconds. Try again under a lower write load, or stop them first"
             ) from None
 
 
@@ -48,10 +48,10 @@ async def copy_hooks(engine: Engine, spec: VolumeHomeSpec, tasks: Mapping[str, T
     pre_hooks = _find_hook_commands(writers, tasks, spec.name, "before") if spec.before else []
     post_hooks = _find_hook_commands(writers, tasks, spec.name, "behind") if spec.behind else []
     try:
-        await _run_hooks(engine, pre_hooks, "before")
+        await _run_hooks(engine, pre_hooks, "pre_copy")
         yield
     finally:
-        await _run_hooks(engine, post_hooks, "behind")
+        await _run_hooks(engine, post_hooks, "post_copy")
 
 
 def _find_hook_commands(
@@ -67,8 +67,8 @@ def _find_hook_commands(
     commands = [(writer, command) for writer, command in declared if command]
     if writers and not commands:
         raise Unavailable(
-            f"no container that writes to volume {volume} declares its {hook} command: set {LABEL_PREFIX}{hook} on the mount of the "
-            "service that writes to it, or replace that service's tasks with `shoal service update --force`"
+            f"no container that writes to volume {volume} declares the hook {LABEL_PREFIX}{hook}: set that label on the mount of "
+            "the service that writes to it, or replace the service's tasks with `shoal service update --force`"
         )
     return commands
 
@@ -87,7 +87,7 @@ def _read_hook_command(task: Task | None, volume: str, hook: str) -> list[str]:
 async def _run_hooks(engine: Engine, commands: Sequence[tuple[Container, list[str]]], hook: str) -> None:
     for container, command in commands:
         if problem := await run_container_command(engine.execs, container, ExecRequest(cmd=command)):
-            raise Unavailable(f"command {shlex.join(command)!r} ({hook}) in container {container.name} {problem}")
+            raise Unavailable(f"{hook} hook {shlex.join(command)!r} in container {container.name} {problem}")
 
 
 async def release_volume(engine: Engine, name: str) -> None:

@@ -62,7 +62,7 @@ class ReplicaReceiver:
         name = request.match_info["name"]
         require_primary(name, self._get_placement(name), peer.node_id)
         if request.transport is not None and (connection := request.transport.get_extra_info("socket")) is not None:
-            enable_keepalive(connection)  # keepalive: a primary that dies mid-request would hold the lock for hours
+            enable_keepalive(connection)  # a primary that dies mid-request would otherwise hold the lock for hours
         return name
 
     async def _handle_state(self, request: web.Request, peer: Peer) -> web.Response:
@@ -81,7 +81,7 @@ class ReplicaReceiver:
     async def _handle_manifest(self, request: web.Request, peer: Peer) -> web.StreamResponse:
         name, key = self._authorize(request, peer), await request.read()
         if len(key) != FINGERPRINT_KEY_SIZE:
-            raise InvalidArgument(f"a key of {FINGERPRINT_KEY_SIZE} bytes is needed")
+            raise InvalidArgument(f"the fingerprint key must be {FINGERPRINT_KEY_SIZE} bytes long")
         async with self._replica_store.locks[name]:
             return await http.stream_response(
                 request, self._replica_store.stream_manifest(name, key), "application/octet-stream", whole=True
@@ -94,7 +94,7 @@ class ReplicaReceiver:
             int(request.match_info["number"]),
         )
         if request.content_length is None:
-            raise InvalidArgument("the length of the body is missing")
+            raise InvalidArgument("the Content-Length header is required")
         async with self._replica_store.locks[name]:
             await self._replica_store.add_segment(name, sync_id, number, request.content_length, _iter_body(request))
         return http.empty_response()
@@ -104,21 +104,20 @@ class ReplicaReceiver:
         try:
             commit = msgspec.json.decode(body, type=SyncCommit)
         except msgspec.MsgspecError as error:
-            raise InvalidArgument(f"the end of a copy cannot be read: {error}") from None
+            raise InvalidArgument(f"invalid sync commit: {error}") from None
         async with self._replica_store.locks[name]:
             placement = self._get_placement(name)
             if placement is None or placement.number != commit.kept.number:
-                raise Conflict(f"volume {name} has another home by now", ("volume", name))
+                raise Conflict(f"the primary of volume {name} has changed", ("volume", name))
             await self._replica_store.commit(name, request.match_info["run"], commit)
         self._on_commit()
         return http.empty_response()
 
 
 def require_primary(name: str, placement: VolumeHome | None, node_id: str) -> None:
-    """Raise Forbidden unless `placement` names `node_id` as the volume's primary."""
     if placement is None or placement.node_id != node_id:
         raise Forbidden(
-            f"node {node_id} cannot send a copy of volume {name} here: managers have not named it as the volume's home",
+            f"node {node_id} is not allowed to replicate volume {name} to this node: it is not the assigned primary",
             ("node", node_id),
         )
 

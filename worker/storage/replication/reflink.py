@@ -61,7 +61,7 @@ class ReflinkSnapshot:
             fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
             raise ShoalError(
-                f"{os.fsdecode(found.path)!r} was not copied: its names changed at the wrong moment"
+                f"failed to copy {os.fsdecode(found.path)!r}: its hard links changed during the sync"
             ) from None
         path.unlink()
         return fd, entry
@@ -77,7 +77,6 @@ def reflink_file(fd: int, path: Path) -> None:
 
 
 def supports_reflink(directory: Path) -> bool:
-    """Return whether the file system that holds `directory` supports reflinks."""
     source, clone = directory / "one", directory / "other"
     source.write_bytes(bytes(4096))
     fd = os.open(source, os.O_RDONLY | os.O_CLOEXEC)

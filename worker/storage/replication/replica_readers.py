@@ -23,7 +23,7 @@ class ReplicaReaders:
         async with self._replica_store.locks[name]:
             metadata = await self._replica_store.prepare_for_sync(name)
             if metadata is None or metadata.taken < since:
-                raise Unavailable(f"the copy of volume {name} is too old", ("volume", name))
+                raise Unavailable(f"the replica of volume {name} is incomplete or too old", ("volume", name))
             try:
                 async with asyncio.timeout(None) as scope:
                     self._cancel_scopes[name] = scope
@@ -31,12 +31,14 @@ class ReplicaReaders:
             except TimeoutError:
                 if not scope.expired():
                     raise
-                raise Unavailable(f"the copy of volume {name} is needed for a task", ("volume", name)) from None
+                raise Unavailable(
+                    f"reading the replica of volume {name} was interrupted because its placement changed",
+                    ("volume", name),
+                ) from None
             finally:
                 del self._cancel_scopes[name]
 
     def interrupt_unless(self, is_free: Callable[[str], bool]) -> None:
-        """Interrupt the readers of every replica for which `is_free` returns False."""
         for name, scope in self._cancel_scopes.items():
             if not is_free(name) and not scope.expired():
                 scope.reschedule(asyncio.get_running_loop().time())

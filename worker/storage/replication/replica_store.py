@@ -38,11 +38,7 @@ log = structlog.get_logger()
 
 
 class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
-    """Identifies the snapshot that a replica holds.
-
-    `id` is the snapshot ID chosen by the primary, `number` is the primary's epoch, `taken` is the snapshot time, and `labels` are
-    the volume's labels.
-    """
+    """Identifies the snapshot that a replica holds. The primary chooses `id`, and `labels` are the volume's labels."""
 
     id: str
     number: int
@@ -52,7 +48,7 @@ class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SyncCommit(msgspec.Struct, frozen=True, kw_only=True):
-    """Completes a sync. `kept` describes the new snapshot, and `passes` lists the number of each pass's last segment."""
+    """Completes a sync. `metadata` describes the new snapshot, and `passes` lists the number of each pass's last segment."""
 
     kept: ReplicaMetadata
     passes: list[int]
@@ -111,7 +107,7 @@ class ReplicaStore:
         except NoSpace:
             raise
         except ShoalError as error:
-            log.warning("a copy begins anew", volume=name, error=str(error))
+            log.warning("failed to recover replica, rebuilding it", volume=name, error=str(error))
             (self._ensure_replica_dir(name) / _METADATA_FILE).unlink(missing_ok=True)
             self._replicas[name] = None
             await remove_tree(*self._sync_dirs(name))
@@ -175,7 +171,7 @@ class ReplicaStore:
             await self.recover(name)
             sync_dir.mkdir(mode=0o700)
         segment = sync_dir / str(number)
-        with translate_disk_full(f"a copy of volume {name}"):
+        with translate_disk_full(f"a replica of volume {name}"):
             require_free_space(path, size)
             await _receive_file(segment, size, chunks)
         if self.get(name) is None:
@@ -188,7 +184,7 @@ class ReplicaStore:
         sync_dir = path / f"{_SYNC_DIR_PREFIX}{run}"
         if name not in self._open_for_sync or (commit.passes and commit.passes[-1] and not sync_dir.exists()):
             raise _interrupted_sync_error(name)
-        with translate_disk_full(f"a copy of volume {name}"):
+        with translate_disk_full(f"a replica of volume {name}"):
             if self.get(name) is None:
                 await asyncio.to_thread(_sync_filesystem, path / _DATA_DIR)
                 self._save_metadata(name, commit.kept)
@@ -241,7 +237,6 @@ class ReplicaStore:
         await remove_tree(path / TRANSITION_DIR)
 
     async def delete(self, name: str) -> None:
-        """Delete the replica, if it exists."""
         if name in self._replicas:
             trash = self._directory / f".{hex_id()[:16]}"
             os.rename(self._directory / name, trash)
@@ -266,7 +261,7 @@ class ReplicaStore:
 
 
 def _interrupted_sync_error(name: str) -> Conflict:
-    return Conflict(f"the copy of volume {name} was interrupted: it begins anew")
+    return Conflict(f"the sync of volume {name} was interrupted and must be restarted")
 
 
 def _read_metadata(path: Path) -> ReplicaMetadata | None:
@@ -295,5 +290,5 @@ async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> 
     finally:
         os.close(fd)
     if size:
-        raise Unavailable("the connection broke off")
+        raise Unavailable("the connection closed before the segment was complete")
     temp.rename(path)

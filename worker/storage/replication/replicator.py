@@ -92,7 +92,6 @@ class VolumeReplicator:
         engine.volumes.number_of = self._primary_epoch
 
     def routes(self) -> Sequence[PeerRoute]:
-        """Return the routes to serve on the peer port."""
         return ReplicaReceiver(
             self._replica_store, self._replica_placement, self._placements_changed, self.changed.set
         ).routes()
@@ -135,7 +134,7 @@ class VolumeReplicator:
             [((name,), seconds) for name, seconds in self._frozen_seconds.items()],
         )
         page.counters(
-            "paused_seconds", "For how long containers stood still for copies of the volume", ("volume",), paused
+            "paused_seconds", "Total time that containers were paused to replicate the volume", ("volume",), paused
         )
         return page
 
@@ -151,9 +150,9 @@ class VolumeReplicator:
     async def _ensure_volume_ready(self, placement: VolumeHome) -> None:
         name = placement.spec.name
         if placement.node_id != self._node_id():
-            raise Unavailable(f"volume {name} is at home on another node", ("volume", name))
+            raise Unavailable(f"the primary of volume {name} is another node", ("volume", name))
         if placement.closed:
-            raise Unavailable(f"volume {name} moves to another node just now", ("volume", name))
+            raise Unavailable(f"volume {name} is being moved to another node", ("volume", name))
         record = self._engine.volumes.epoch_records().get(name)
         # skip the lock otherwise: a sync may hold it
         if record is None or record.number != placement.number or record.given:
@@ -203,7 +202,7 @@ class VolumeReplicator:
             await self._engine.volumes.set_aside(name, placement.number)
         await self._engine.volumes.create_from_replica(name, self._replica_store.data_dir(name), replica.labels)
         await self._replica_store.delete(name)
-        log.info("a copy is the volume now", volume=name, home=placement.number, taken=replica.taken.isoformat())
+        log.info("promoted replica to primary", volume=name, home=placement.number, taken=replica.taken.isoformat())
 
     def _volume_exists(self, name: str) -> bool:
         return any(info.name == name for info in self._engine.volumes.list())
@@ -222,7 +221,7 @@ class VolumeReplicator:
         return Path(self._engine.volumes.get(max(candidates)[1]).mountpoint) if candidates else None
 
     def require_primary(self, name: str, node_id: str) -> None:
-        """Raise Forbidden unless `node_id` is the volume's primary and this node is one of its replicas."""
+        """Raise Forbidden unless `node_id` is the volume's primary and this node holds one of its replicas."""
         require_primary(name, self._replica_placement(name), node_id)
 
     def _replica_placement(self, name: str) -> VolumeHome | None:
@@ -240,9 +239,9 @@ class VolumeReplicator:
         """Run the final sync of a planned move to `node_id`, after all tasks have stopped using the volume. Raises ShoalError."""
         placement = self._placements.get(name)
         if placement is None:
-            raise Unavailable(f"volume {name} has no home", ("volume", name))
+            raise Unavailable(f"volume {name} has no placement on this node", ("volume", name))
         if self._needs_promotion(placement):
-            raise Unavailable(f"volume {name} has not taken its place here yet", ("volume", name))
+            raise Unavailable(f"the replica of volume {name} has not been promoted on this node yet", ("volume", name))
         started = datetime.now(UTC)
         result = await self._sync_replicas(placement, [node_id], awaited=True)
         if node_id in result.failed:
@@ -309,7 +308,7 @@ class VolumeReplicator:
         await self._replica_store.load()
         self._loaded.set()
         async with asyncio.TaskGroup() as group:
-            group.create_task(supervise("sizes of volumes", self._poll_sizes), name="sizes of volumes")
+            group.create_task(supervise("volume sizes", self._poll_sizes), name="volume sizes")
             senders: dict[str, asyncio.Task[None]] = {}
             promotions: dict[str, asyncio.Task[None]] = {}
             while True:
@@ -317,18 +316,17 @@ class VolumeReplicator:
                 promotions = {name: task for name, task in promotions.items() if not task.done()}
                 for name, placement in self._placements.items():
                     if name not in promotions and self._needs_promotion(placement):
-                        promotions[name] = group.create_task(self._retry_promotion(name), name=f"home of volume {name}")
+                        promotions[name] = group.create_task(self._retry_promotion(name), name=f"promote volume {name}")
                 sending = {name for name, placement in self._placements.items() if self._sync_destinations(placement)}
                 for name in senders.keys() - sending:
                     senders.pop(name).cancel()
                 for name in sending - senders.keys():
-                    senders[name] = group.create_task(self._run_sync_loop(name), name=f"copies of volume {name}")
+                    senders[name] = group.create_task(self._run_sync_loop(name), name=f"replicate volume {name}")
                 for event in self._sync_wakeups.values():
                     event.set()
                 await wait_event(_RETRY_DELAY if await self._clean_up() else None, self._reconcile_needed)
 
     def _sync_destinations(self, placement: VolumeHome | None) -> list[str]:
-        """Return the IDs of the nodes that this node should replicate the volume to."""
         if placement is None or placement.node_id != self._node_id() or placement.closed:
             return []
         return [*dict.fromkeys(id for id in (*placement.copies, placement.moving) if id and id != placement.node_id)]
@@ -366,11 +364,13 @@ class VolumeReplicator:
             result = await self._sync_replicas(placement, node_ids)
         except (ShoalError, OSError) as error:
             return str(error)
-        return "; ".join(f"no copy on node {id}: {describe_errors(error)}" for id, error in result.failed.items())
+        return "; ".join(
+            f"failed to sync to node {id}: {describe_errors(error)}" for id, error in result.failed.items()
+        )
 
     def _record_error(self, name: str, error: str) -> None:
         if error and error != self._errors.get(name):
-            log.warning("a volume was not copied", volume=name, error=error)
+            log.warning("replication failed", volume=name, error=error)
         self._errors[name] = error
         self.changed.set()
 
@@ -418,7 +418,7 @@ class VolumeReplicator:
             or has_writer_since(self._engine, name, handover.at)
         ):
             aside = await volumes.set_aside(name, placement.number)
-            log.warning("a volume of an earlier home was set aside", volume=name, aside=aside)
+            log.warning("set aside volume data from a former primary", volume=name, aside=aside)
             return
         labels, size = labels_for_replica(volumes.get(name)), self._sizes.get(name, 0)
         metadata = ReplicaMetadata(

@@ -50,7 +50,7 @@ class ScanResult(NamedTuple):
 
 
 class VolumeScanner:
-    """Performs one pass. `previous` is the volume's previous manifest, and `others` are the replicas' manifests."""
+    """Performs one pass. `previous` is the volume's previous manifest."""
 
     def __init__(self, source: ScanSource, known: Path | None, others: Sequence[Path], spool: SegmentWriter) -> None:
         self._source = source
@@ -69,9 +69,8 @@ class VolumeScanner:
         self._last_removed_path = b""
 
     def run(self, new: Path, key: bytes, *, sync: int | None = None, timeless: bool = False) -> ScanResult:
-        """Scan the source and write the manifest `new`, which `close` then finalizes.
-
-        `sync` is a descriptor whose file system is synced first. `timeless` means that its timestamps do not reveal all writes.
+        """Scan the source and write `manifest`, which `close` then finalizes.
+        The file system of `sync_fd` is synced first. Set `ignore_timestamps` if its timestamps do not reveal all writes.
         """
         started, offset, steps = time.monotonic(), _wall_clock_offset(), self._segments.step_count
         self._since = self._previous_manifest.since
@@ -94,7 +93,6 @@ class VolumeScanner:
         )
 
     def close(self) -> None:
-        """Finalize the manifest and flush it to disk."""
         self._manifest_writer.close(self._since)
 
     def _mark_inconsistent(self) -> None:

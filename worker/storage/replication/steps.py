@@ -35,7 +35,7 @@ class Gone(Step, frozen=True, array_like=True):
 
 
 class Made(Step, frozen=True, array_like=True):
-    """Creates an object of the entry's type. `anew` forces a new inode, because the existing one may have other hard links."""
+    """Creates an object of the entry's type. `recreate` forces a new inode, because the existing one may have other hard links."""
 
     entry: ManifestEntry
     anew: bool = False
@@ -65,8 +65,7 @@ AnyStep = Gone | Made | Data | Hole | Finished
 
 
 class SegmentWriter:
-    """Writes steps to segment files named 1, 2, … and calls `ready` with the number of each completed segment.
-
+    """Writes steps to segment files named 1, 2, … and calls `on_segment` with the number of each completed segment.
     While `backpressure` is set, it blocks when too many segments are waiting to be sent.
     """
 
@@ -110,12 +109,12 @@ class SegmentWriter:
         return self._file
 
 
-def require_free_space(directory: Path, size: int = 0, purpose: str = "a copy of the volume") -> None:
+def require_free_space(directory: Path, size: int = 0, purpose: str = "volume replication") -> None:
     """Raise NoSpace if writing `size` more bytes would use the disk space reserved for services."""
     disk = os.statvfs(directory)
     free = disk.f_bavail * disk.f_frsize
     if free - size < reserved_bytes(disk):
-        raise NoSpace(f"the disk has {free >> 20} MiB left, too few for {purpose}: free some space")
+        raise NoSpace(f"not enough disk space for {purpose} ({free >> 20} MiB available): free some space")
 
 
 def reserved_bytes(disk: os.statvfs_result) -> int:

@@ -50,11 +50,7 @@ _MAX_FROZEN_SPEEDUP = 2
 
 
 class SyncResult(NamedTuple):
-    """Describes a finished sync.
-
-    `taken` is the snapshot time, `size` the volume's size in bytes, `failed` the errors by node ID, and `before` the volume's
-    signature when the sync started.
-    """
+    """Describes a finished sync. `size` is in bytes, `failed` is keyed by node ID, and `signature` is from the start of the sync."""
 
     taken: datetime
     size: int
@@ -64,9 +60,7 @@ class SyncResult(NamedTuple):
 
 class VolumeSync:
     """Performs one sync of a volume for which this node is the primary.
-
-    `last` is the result of the previous sync since the daemon started, if any. `awaited` means that services are down until it
-    finishes.
+    `previous_result` is from the last sync since the daemon started. `blocks_services` means that services are down until it finishes.
     """
 
     def __init__(
@@ -194,8 +188,8 @@ class VolumeSync:
     async def _run_frozen_pass(self, scanner: ScannerProcess, last: PassResult) -> tuple[datetime, PassResult]:
         if last.seconds > _MAX_FROZEN_SPEEDUP * MAX_FREEZE_SECONDS:
             raise Unavailable(
-                f"volume {self._name} changes so much that its containers would have "
-                f"to stand still for more than {MAX_FREEZE_SECONDS} seconds"
+                f"volume {self._name} changes too quickly to snapshot: its containers would be paused for more than "
+                f"{MAX_FREEZE_SECONDS} seconds"
             )
         async with quiesced(self._engine, self._name) as writers:
             taken_at, started = datetime.now(UTC), time.monotonic()

@@ -22,8 +22,7 @@ _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 class WalkEntry(NamedTuple):
     """Describes one walked path.
-
-    `folder` is a descriptor of its parent, valid until the walk advances. `status` is None if the path is known to be unchanged.
+    `dir_fd` refers to its parent and is valid until the walk advances. `status` is None if the path is known to be unchanged.
     """
 
     path: bytes
@@ -61,7 +60,7 @@ class LiveTree:
         try:
             status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
-                raise FileNotFoundError(errno.ENOENT, "it is no file any more", found.path)
+                raise FileNotFoundError(errno.ENOENT, "no longer a regular file", found.path)
             return fd, build_manifest_entry(found, status)
         except BaseException:
             os.close(fd)

@@ -7,7 +7,6 @@ from manager.store.raft.core.state import Role, State
 
 
 def tick(state: State) -> None:
-    """Advance the timer of a follower or candidate, and campaign when the election timeout expires."""
     state.elapsed += 1
     if state.elapsed >= state.election_timeout:
         state.reset_election_timer()

@@ -43,7 +43,6 @@ class EntryLog:
         return self._entries[start - self.offset - 1 : end - self.offset - 1]
 
     def unstable(self) -> list[Entry]:
-        """Return the entries that are not yet on disk."""
         return self._entries[self.stable - self.offset :]
 
     def batch(self, start: int, limit: int) -> list[Entry]:
@@ -57,7 +56,6 @@ class EntryLog:
         return self.slice(start, end)
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Return whether a log with the given last entry is at least as up to date as this one."""
         return (last_term, last_index) >= (self.last_term, self.last)
 
     def append(self, entries: Sequence[Entry]) -> None:
@@ -83,7 +81,7 @@ class EntryLog:
 
     def _truncate_from(self, index: int) -> None:
         if index <= self.last:
-            assert index > self.commit, f"a leader wants to replace the committed entry {index}"
+            assert index > self.commit, f"leader tried to overwrite committed entry {index}"
             del self._entries[index - self.offset - 1 :]
             self.stable = min(self.stable, index - 1)
 
@@ -98,7 +96,7 @@ class EntryLog:
         """Advance the commit index and return whether it changed."""
         if index <= self.commit:
             return False
-        assert index <= self.last, f"commit {index} lies behind the last entry {self.last}"
+        assert index <= self.last, f"commit index {index} is beyond the last entry {self.last}"
         self.commit = index
         return True
 
@@ -126,7 +124,6 @@ class EntryLog:
             self.offset, self._offset_term = cut, term
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Replace the log with a snapshot from the leader."""
         self.snapshot = _without_data(snapshot)
         self.offset, self._offset_term = snapshot.index, snapshot.term
         self._entries = []

@@ -34,7 +34,6 @@ class Progress:
         return self.flow is FlowState.SNAPSHOT or len(self._in_flight) >= self._window
 
     def record_sent(self, last: int, count: int) -> None:
-        """Record that an append of `count` entries ending at `last` was sent."""
         if self.flow is FlowState.PROBE:
             self._probe_sent = True
         elif count:
@@ -73,7 +72,6 @@ class Progress:
         self.heartbeats_since_snapshot = 0
 
     def become_probe(self) -> None:
-        """Resume probing for the point at which the logs match."""
         self._set_flow(FlowState.PROBE)
         self.next = self.match + 1
 

@@ -115,7 +115,6 @@ class State:
     # -- quorum
 
     def is_quorum(self, members: Iterable[str]) -> bool:
-        """Return whether `members` include a majority of the voters."""
         return len(self.config.voters.intersection(members)) >= self.config.quorum
 
     # -- roles

@@ -74,7 +74,9 @@ class PeerConnection:
             except CONNECTION_ERRORS as error:
                 self._drop_stale_messages()
                 log.debug(
-                    "no line to a manager", to=self._get_handshake()[1].to, reason=str(error) or type(error).__name__
+                    "failed to connect to raft peer",
+                    to=self._get_handshake()[1].to,
+                    reason=str(error) or type(error).__name__,
                 )
             self._retry.clear()
             if not await wait_event(backoff.delay, self._retry):
@@ -98,11 +100,13 @@ class PeerConnection:
                 await socket.send_bytes(encode(hello))
                 welcome = await socket.receive()
             if welcome.type is not aiohttp.WSMsgType.BINARY:
-                raise ConnectionRefusedError(f"{hello.to} at {address} refuses: {welcome.extra or socket.close_code}")
+                raise ConnectionRefusedError(
+                    f"manager {hello.to} at {address} refused the connection: {welcome.extra or socket.close_code}"
+                )
             if decode_welcome(welcome.data).protocol > PROTOCOL_VERSION:
-                raise ConnectionRefusedError(f"{hello.to} at {address} wants a protocol that is too new")
+                raise ConnectionRefusedError(f"manager {hello.to} at {address} requires a newer Raft protocol version")
             self._sent_hello = hello
-            log.info("line to a manager", to=hello.to, address=address)
+            log.info("connected to raft peer", to=hello.to, address=address)
             yield socket
 
     async def _send_until_closed(self, socket: aiohttp.ClientWebSocketResponse) -> None:
@@ -145,12 +149,10 @@ class PeerConnection:
 
 
 def _is_commit_only(message: Message) -> bool:
-    """Return whether the message only announces a commit index."""
     return isinstance(message, Append) and not message.entries
 
 
 def _supersedes(message: Message, previous: Message) -> bool:
-    """Return whether `message` makes `previous` redundant."""
     return (
         isinstance(message, Append)
         and isinstance(previous, Append)

@@ -148,16 +148,18 @@ class Peers:
                     "POST", address, SNAPSHOT_PATH, RequestTimeout(None, CONNECT_TIMEOUT), data=body()
                 ) as response:
                     if response.status != 200:
-                        raise Unavailable(f"{message.to} at {address} takes no snapshot: {await response.text()}")
+                        raise Unavailable(
+                            f"manager {message.to} at {address} rejected the snapshot: {await response.text()}"
+                        )
         except CONNECTION_ERRORS as error:
-            raise Unavailable(f"the snapshot did not reach {message.to} at {address}: {error}") from error
+            raise Unavailable(f"failed to send snapshot to manager {message.to} at {address}: {error}") from error
 
     # -- outbound connections
 
     def _open_connection(self, id: str) -> tuple[PeerConnection, asyncio.Task[None]]:
         runtime = self._require_runtime()
         conn = PeerConnection(runtime.client, lambda: self._build_handshake(id))
-        self._connections[id] = conn, runtime.group.create_task(conn.run(), name=f"raft line to {id}")
+        self._connections[id] = conn, runtime.group.create_task(conn.run(), name=f"raft connection to {id}")
         return self._connections[id]
 
     def _close_connection(self, id: str) -> None:
@@ -172,7 +174,7 @@ class Peers:
 
     def _require_runtime(self) -> TransportRuntime:
         if self._runtime is None:
-            raise Unavailable(f"the manager {self._member} is starting or stopping: try again in a moment")
+            raise Unavailable(f"manager {self._member} is starting or stopping: try again shortly")
         return self._runtime
 
     # -- endpoints
@@ -211,7 +213,7 @@ class Peers:
         self._stats.refused += 1
         if self._refusals.get(sender) != reason:
             self._refusals[sender] = reason
-            log.warning("a manager's messages are refused", sender=sender, reason=reason)
+            log.warning("refused messages from raft peer", sender=sender, reason=reason)
 
     async def _accept_handshake(self, request: web.Request, stream: web.WebSocketResponse) -> Hello:
         async with asyncio.timeout(CONNECT_TIMEOUT):
@@ -226,18 +228,18 @@ class Peers:
         self._stats.received += len(messages)
         for message in messages:
             if message.sender != hello.sender:
-                raise Forbidden(f"{hello.sender} sends messages in the name of {message.sender}")
+                raise Forbidden(f"manager {hello.sender} is not allowed to send messages as {message.sender}")
             runtime.deliver(message)
 
     async def _handle_snapshot(self, request: web.Request) -> web.Response:
         runtime = self._require_runtime()
         size = int.from_bytes(await request.content.readexactly(4), "big")
         if size > MAX_FRAME_BYTES:
-            raise InvalidArgument(f"{size} bytes are too many for the head of a snapshot")
+            raise InvalidArgument(f"snapshot header is too large: {size} bytes")
         head = decode_head(await request.content.readexactly(size))
         self._verify_hello(request, head.hello)
         if head.message.sender != head.hello.sender:
-            raise Forbidden(f"{head.hello.sender} sends a snapshot in the name of {head.message.sender}")
+            raise Forbidden(f"manager {head.hello.sender} is not allowed to send a snapshot as {head.message.sender}")
         data = bytearray()
         async for chunk in request.content.iter_any():
             data += chunk
@@ -248,11 +250,15 @@ class Peers:
         """Verify the sender's identity, the addressed member and incarnation, and the protocol. Then record the sender's address."""
         runtime = self._require_runtime()
         if self._identify(request) != hello.sender:
-            raise Forbidden(f"the certificate is not that of {hello.sender}")
+            raise Forbidden(f"certificate does not belong to manager {hello.sender}")
         if (hello.to, hello.to_incarnation) != (self._member, runtime.incarnation):
-            raise Conflict(f"{hello.to} in the life {hello.to_incarnation!r} is not here: this is {self._member}")
+            raise Conflict(
+                f"expected manager {hello.to} with incarnation {hello.to_incarnation!r}, but this is {self._member}"
+            )
         if hello.protocol < MIN_PROTOCOL_VERSION or hello.oldest > PROTOCOL_VERSION:
-            raise Conflict(f"{hello.sender} speaks no Raft protocol that {self._member} knows: upgrade step by step")
+            raise Conflict(
+                f"managers {hello.sender} and {self._member} share no Raft protocol version: upgrade one release at a time"
+            )
         if hello.address:
             self._endpoints[hello.sender] = hello.address, hello.incarnation
         if hello.sender in self._connections:
