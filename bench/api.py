@@ -26,9 +26,9 @@ def main() -> list[BenchResult]:
 
 
 def measure_request_rate(peer: BenchDaemon) -> float:
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     count = 0
-    while (taken := time.perf_counter() - begin) < ROUND_SECONDS:
+    while (taken := time.perf_counter() - started_at) < ROUND_SECONDS:
         assert len(peer.client.get("/containers/json")) == CONTAINERS
         count += 1
     return count / taken

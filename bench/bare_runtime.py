@@ -50,18 +50,18 @@ class BorrowedBundle:
 
     def _copy_bundle(self) -> str:
         id = uuid.uuid4().hex * 2
-        folder = self._directory / id
-        folder.mkdir(parents=True)
+        directory = self._directory / id
+        directory.mkdir(parents=True)
         cgroup = Path(self._config["linux"]["cgroupsPath"]).parent / id
         config = {**self._config, "linux": {**self._config["linux"], "cgroupsPath": str(cgroup)}}
-        (folder / "config.json").write_text(json.dumps(config))
+        (directory / "config.json").write_text(json.dumps(config))
         return id
 
     async def _time_starts(self, ids: list[str]) -> float:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(len(ids)))
-        begin = time.perf_counter()
+        started_at = time.perf_counter()
         await asyncio.gather(*map(self._create_start, ids))
-        return time.perf_counter() - begin
+        return time.perf_counter() - started_at
 
     async def _create_start(self, id: str) -> None:
         async with AsyncExitStack() as stack:
@@ -72,13 +72,20 @@ class BorrowedBundle:
             )
             await asyncio.to_thread(self._start_with_conmon, id, self._directory / id, [*before, self._runtime])
 
-    def _start_with_conmon(self, id: str, folder: Path, program: list[str]) -> None:
+    def _start_with_conmon(self, id: str, directory: Path, program: list[str]) -> None:
         """Start conmon, wait for it to report the container's pid, and start the container."""
         read, write = os.pipe()
         command = ["conmon", "--api-version", "1", "--cid", id, "--cuuid", id, "--name", id, "--full-attach"]
-        command += ["--runtime", program[0], "--bundle", str(folder), "--socket-dir-path", str(folder)]
-        command += ["--exit-dir", str(folder), "--persist-dir", str(folder), "--container-pidfile", str(folder / "pid")]
-        command += ["--log-path", f"k8s-file:{folder}/log", "--no-sync-log"]
+        command += ["--runtime", program[0], "--bundle", str(directory), "--socket-dir-path", str(directory)]
+        command += [
+            "--exit-dir",
+            str(directory),
+            "--persist-dir",
+            str(directory),
+            "--container-pidfile",
+            str(directory / "pid"),
+        ]
+        command += ["--log-path", f"k8s-file:{directory}/log", "--no-sync-log"]
         for argument in (*program[1:], *self._global_args):
             command += ["--runtime-arg", argument]
         environment = {"PATH": os.environ["PATH"], "_OCI_SYNCPIPE": str(write)}

@@ -50,9 +50,9 @@ def _measure_classic(run: BuildClients, peers: list[BenchDaemon]) -> list[BenchR
     new, *their_new = interleaved_medians(
         ROUNDS, *(lambda url=url: run.time_classic(url, *_build_args(next(_build_counter))) for url in urls)
     )
-    with _stub_server(run.project_dir.with_name("floor.sock")) as nobody:
+    with _stub_server(run.project_dir.with_name("floor.sock")) as stub_url:
         floor, cached, *theirs = interleaved_medians(
-            CACHED_ROUNDS, *(partial(run.time_classic, url, *_build_args()) for url in (nobody, *urls))
+            CACHED_ROUNDS, *(partial(run.time_classic, url, *_build_args()) for url in (stub_url, *urls))
         )
     return [
         comparison_ms("build_uncached_ms", new, "docker", their_new),
@@ -65,9 +65,9 @@ def _measure_api(peers: list[BenchDaemon]) -> BenchResult:
     archive = layer(_FILES)
 
     def build(peer: BenchDaemon) -> float:
-        begin = time.perf_counter()
+        started_at = time.perf_counter()
         peer.client.build(archive)
-        return (time.perf_counter() - begin) * 1000
+        return (time.perf_counter() - started_at) * 1000
 
     for peer in peers:
         build(peer)

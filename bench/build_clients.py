@@ -37,13 +37,13 @@ class BuildClients:
         return self._time_command([str(Path(sys.executable).with_name("shoal")), "-H", url, *words])
 
     def _time_command(self, command: list[str], **more: str) -> float:
-        begin = time.perf_counter()
+        started_at = time.perf_counter()
         done = subprocess.run(
             command, env=self._environment | more, cwd=self.project_dir, capture_output=True, check=False
         )
         if done.returncode:
             raise RuntimeError(f"{' '.join(command)} failed:\n{done.stderr.decode(errors='replace')[-2000:]}")
-        return (time.perf_counter() - begin) * 1000
+        return (time.perf_counter() - started_at) * 1000
 
 
 @contextmanager

@@ -28,8 +28,8 @@ NETWORK = "mesh"  # a name that tests/joins recognizes
 def main() -> list[BenchResult]:
     with run_shoald() as (ours, _):
         overlay, plain = _measure_starts(ours.client)
-    with lab(managers=1, workers=2) as made:
-        named, reached = _measure_removals(made)
+    with lab(managers=1, workers=2) as testbed:
+        named, reached = _measure_removals(testbed)
     return [
         BenchResult(name="task_start_overlay", value=overlay, unit="ms", peer="without", peer_value=plain),
         BenchResult(name="task_start_overlay_more", value=overlay - plain, unit="ms"),
@@ -61,54 +61,54 @@ def _time_task_start(client: ApiClient, name: str, networks: list[str]) -> float
     return (_parse_timestamp(task["Status"]["Timestamp"]) - _parse_timestamp(task["CreatedAt"])) * 1000
 
 
-def _measure_removals(made: ClusterLab) -> tuple[float, float]:
+def _measure_removals(testbed: ClusterLab) -> tuple[float, float]:
     """Return the median milliseconds until no container resolves the name, and until none reaches the VIP."""
-    made.cluster.ask("network", "create", "-d", "overlay", "--attachable", "--internal", NETWORK)
-    for number, host in enumerate(made.hosts):
+    testbed.cluster.ask("network", "create", "-d", "overlay", "--attachable", "--internal", NETWORK)
+    for number, host in enumerate(testbed.hosts):
         host.docker("run", "-d", "--name", f"guest{number}", "--network", NETWORK, IMAGE, *SLEEP)
     probes = Probes()
     try:
-        found = [_time_removal(made, probes, f"web{number}") for number in range(ROUNDS)]
+        found = [_time_removal(testbed, probes, f"web{number}") for number in range(ROUNDS)]
     finally:
         probes.close()
     named, reached = zip(*found, strict=True)
     return median(named) * 1000, median(reached) * 1000
 
 
-def _time_removal(made: ClusterLab, probes: Probes, name: str) -> tuple[float, float]:
+def _time_removal(testbed: ClusterLab, probes: Probes, name: str) -> tuple[float, float]:
     words = ("service", "create", "--detach", "--no-resolve-image", "--network", NETWORK, "--replicas", "3")
-    made.cluster.ask(*words, "--name", name, "--stop-grace-period", "1s", IMAGE, *SLEEP)
-    made.cluster.until_running(name, 3)
-    everybody = list_members(made.hosts)
+    testbed.cluster.ask(*words, "--name", name, "--stop-grace-period", "1s", IMAGE, *SLEEP)
+    testbed.cluster.until_running(name, 3)
+    everybody = list_members(testbed.hosts)
     probes.follow(everybody)
-    address = service_vips(made.hosts[0])[name][NETWORK]
-    guests = [member for member in everybody if not member.service]
-    made.cluster.until(
-        lambda: len(_resolve_name(probes, guests, name)) == len(guests), f"all containers resolve {name}"
+    address = service_vips(testbed.hosts[0])[name][NETWORK]
+    containers = [member for member in everybody if not member.service]
+    testbed.cluster.until(
+        lambda: len(_resolve_name(probes, containers, name)) == len(containers), f"all containers resolve {name}"
     )
-    made.cluster.until(
-        lambda: len(_probe_address(probes, guests, address)) == len(guests), f"all containers reach {name}"
+    testbed.cluster.until(
+        lambda: len(_probe_address(probes, containers, address)) == len(containers), f"all containers reach {name}"
     )
-    made.hosts[0].docker("service", "rm", name)
-    begin = time.monotonic()
+    testbed.hosts[0].docker("service", "rm", name)
+    started_at = time.monotonic()
     named = reached = 0.0
     while not named or not reached:
-        if not named and not _resolve_name(probes, guests, name):
-            named = time.monotonic() - begin
-        if not reached and not _probe_address(probes, guests, address, patience=0.02):
-            reached = time.monotonic() - begin - 0.02
-        assert time.monotonic() - begin < WAIT_TIMEOUT, f"timed out waiting for the removal of {name}"
+        if not named and not _resolve_name(probes, containers, name):
+            named = time.monotonic() - started_at
+        if not reached and not _probe_address(probes, containers, address, timeout=0.02):
+            reached = time.monotonic() - started_at - 0.02
+        assert time.monotonic() - started_at < WAIT_TIMEOUT, f"timed out waiting for the removal of {name}"
     return named, reached
 
 
-def _resolve_name(probes: Probes, guests: list[NetworkMember], name: str) -> list[object]:
-    return [told for told in probes.ask([(member.id, f"{name}.{NETWORK}") for member in guests]).values() if told]
+def _resolve_name(probes: Probes, containers: list[NetworkMember], name: str) -> list[object]:
+    return [told for told in probes.ask([(member.id, f"{name}.{NETWORK}") for member in containers]).values() if told]
 
 
 def _probe_address(
-    probes: Probes, guests: list[NetworkMember], address: str, *, patience: float = 1.0
+    probes: Probes, containers: list[NetworkMember], address: str, *, timeout: float = 1.0
 ) -> dict[Any, str]:
-    return probes.visit([(member.id, address) for member in guests], patience)
+    return probes.visit([(member.id, address) for member in containers], timeout)
 
 
 def _service_spec(name: str, networks: list[str]) -> dict[str, Any]:

@@ -36,6 +36,6 @@ def _compare_clients(name: str, commands: list[list[str]]) -> BenchResult:
 
 
 def _time_command(command: list[str]) -> float:
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     subprocess.run(command, check=True, env=USER_ENV, stdout=subprocess.DEVNULL)
-    return (time.perf_counter() - begin) * 1000
+    return (time.perf_counter() - started_at) * 1000

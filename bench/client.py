@@ -62,9 +62,9 @@ def poll_until(condition: Callable[[], bool], seconds: float = 300) -> float:
     """Poll until `condition()` is true, and return the start time of the last poll. Each pause is three times a poll's duration."""
     deadline = time.monotonic() + seconds
     while True:
-        begin = time.monotonic()
+        started_at = time.monotonic()
         if condition():
-            return begin
-        if begin > deadline:
+            return started_at
+        if started_at > deadline:
             raise TimeoutError(f"timed out after {seconds}s")
-        time.sleep(max(0.02, 3 * (time.monotonic() - begin)))
+        time.sleep(max(0.02, 3 * (time.monotonic() - started_at)))

@@ -20,17 +20,17 @@ COMMITS_PER_PROPOSER = 40
 
 
 def main() -> list[BenchResult]:
-    with tempfile.TemporaryDirectory(prefix="shoal-bench-") as folder:
-        return asyncio.run(measure(Path(folder)))
+    with tempfile.TemporaryDirectory(prefix="shoal-bench-") as directory:
+        return asyncio.run(measure(Path(directory)))
 
 
 async def measure(folder: Path) -> list[BenchResult]:
     async with open_store(RaftLog(folder, "bench")) as store:
         lone = await measure_commit_latency(store)
         rate = await measure_commit_rate(store)
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     async with open_store(RaftLog(folder, "bench")):
-        reopened = time.perf_counter() - begin
+        reopened = time.perf_counter() - started_at
     return [
         BenchResult(name="commit_1", value=lone * 1000, unit="ms"),
         BenchResult(name=f"commits_{PROPOSERS}", value=rate, unit="1/s"),
@@ -44,9 +44,9 @@ async def measure_commit_latency(store: StateStore, turn: int = 0) -> float:
     """Return the median latency of sequential commits, in seconds. Each `turn` writes different objects."""
     taken = []
     for number in range(SEQUENTIAL_COMMITS):
-        begin = time.perf_counter()
+        started_at = time.perf_counter()
         await store.commit([Put(Task(id=f"lone{turn}.{number}", service_id="lone", slot=number + 1))])
-        taken.append(time.perf_counter() - begin)
+        taken.append(time.perf_counter() - started_at)
     return statistics.median(taken)
 
 
@@ -56,6 +56,6 @@ async def measure_commit_rate(store: StateStore) -> float:
         for number in range(COMMITS_PER_PROPOSER):
             await store.commit([Put(Task(id=f"{proposer}.{number}", service_id=f"{proposer}", slot=number + 1))])
 
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     await asyncio.gather(*map(propose, range(PROPOSERS)))
-    return PROPOSERS * COMMITS_PER_PROPOSER / (time.perf_counter() - begin)
+    return PROPOSERS * COMMITS_PER_PROPOSER / (time.perf_counter() - started_at)

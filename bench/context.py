@@ -49,8 +49,8 @@ def _generate_files(top: Path) -> None:
     """Generate a tree that resembles node_modules: small files, twenty per directory."""
     chance = random.Random(1)
     for number in range(FILES):
-        folder = top / f"node_modules/package-{number // 100}/lib{number // 20 % 5}"
+        directory = top / f"node_modules/package-{number // 100}/lib{number // 20 % 5}"
         if number % 20 == 0:
-            folder.mkdir(parents=True)
-        (folder / f"module-{number}.js").write_text(chance.randbytes(chance.randrange(50, 2000)).hex())
+            directory.mkdir(parents=True)
+        (directory / f"module-{number}.js").write_text(chance.randbytes(chance.randrange(50, 2000)).hex())
     (top / "Dockerfile").write_text("FROM busybox\nARG way\nCOPY . /app/$way\n")

@@ -35,7 +35,7 @@ def main() -> list[BenchResult]:
         journaled_disk() as disk,
         run_shoald(disk=disk) as (peer, daemon),
         tempfile.TemporaryDirectory(prefix="shoal-cp-", dir="/dev/shm") as name,
-        _stub_daemon(Path(name, "socket")) as nobody,
+        _stub_daemon(Path(name, "socket")) as stub_url,
     ):
         file, back = _create_sparse_file(Path(name, "disk")), Path(name, "back")
         daemon.docker("run", "-d", "--name", "box", "--network", "none", IMAGE, "sleep", "100000")
@@ -46,7 +46,7 @@ def main() -> list[BenchResult]:
                 ROUNDS,
                 lambda words=words: _time_command(back, _SHOAL, "-H", peer.url, *words),  # type: ignore[misc]
             )
-            theirs, floor = (_time_command(back, "docker", "-H", url, *words) for url in (peer.url, nobody))
+            theirs, floor = (_time_command(back, "docker", "-H", url, *words) for url in (peer.url, stub_url))
             figures += [
                 BenchResult(name=f"cp_{way}", value=ours, unit="s"),
                 BenchResult(
@@ -77,14 +77,14 @@ def _create_sparse_file(path: Path) -> Path:
     return path
 
 
-def _time_command(made: Path, *command: str) -> float:
+def _time_command(output_file: Path, *command: str) -> float:
     """Return the seconds that a command takes. `output_file` is removed afterward."""
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     subprocess.run(command, check=True, env=USER_ENV, stdout=subprocess.DEVNULL)
-    took = time.perf_counter() - begin
+    took = time.perf_counter() - started_at
     with suppress(FileNotFoundError):
-        assert made.stat().st_size == SIZE
-        made.unlink()
+        assert output_file.stat().st_size == SIZE
+        output_file.unlink()
     return took
 
 

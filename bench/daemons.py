@@ -59,7 +59,7 @@ def run_shoald(*flags: str, disk: Path = _TMPFS, new: bool = False) -> Iterator[
 
 
 @contextmanager
-def run_dockerd(disk: Path = _TMPFS, beside: str = "") -> Iterator[BenchDaemon | None]:
+def run_dockerd(disk: Path = _TMPFS, shared_netns: str = "") -> Iterator[BenchDaemon | None]:
     """Run dockerd with private directories on `disk`, or yield None if it is not installed.
 
     It gets its own network namespace, or runs without networking in `shared_netns`.
@@ -67,45 +67,45 @@ def run_dockerd(disk: Path = _TMPFS, beside: str = "") -> Iterator[BenchDaemon |
     if shutil.which("dockerd") is None:
         yield None
         return
-    folder = disk / f"shoal-bench-{os.getpid()}"
-    netns = beside or f"bench-{os.getpid()}"
-    folder.mkdir()
-    if not beside:
+    directory = disk / f"shoal-bench-{os.getpid()}"
+    netns = shared_netns or f"bench-{os.getpid()}"
+    directory.mkdir()
+    if not shared_netns:
         run("ip", "netns", "add", netns)
         run("ip", "-n", netns, "link", "set", "lo", "up")
     process = _spawn_dockerd(
-        folder, netns, *(("--bridge=none", "--iptables=false", "--ip6tables=false") if beside else ())
+        directory, netns, *(("--bridge=none", "--iptables=false", "--ip6tables=false") if shared_netns else ())
     )
     try:
-        peer = _wait_until_ready(folder, process)
+        peer = _wait_until_ready(directory, process)
         yield peer
         _remove_containers(peer)
     finally:
         process.send_signal(signal.SIGTERM)
         process.wait(60)
-        _clean_up(folder)
-        if not beside:
+        _clean_up(directory)
+        if not shared_netns:
             run("ip", "netns", "del", netns, check=False)
 
 
-def _spawn_dockerd(folder: Path, netns: str, *options: str) -> subprocess.Popen[bytes]:
-    config = folder / "daemon.json"
+def _spawn_dockerd(directory: Path, netns: str, *options: str) -> subprocess.Popen[bytes]:
+    config = directory / "daemon.json"
     config.write_text("{}")
     command = ["nsenter", f"--net=/run/netns/{netns}", "--", "dockerd", "--config-file", str(config)]
-    command += ["--data-root", str(folder / "data"), "--exec-root", str(folder / "exec")]
-    command += ["--pidfile", str(folder / "pid"), "--host", f"unix://{folder}/docker.sock"]
+    command += ["--data-root", str(directory / "data"), "--exec-root", str(directory / "exec")]
+    command += ["--pidfile", str(directory / "pid"), "--host", f"unix://{directory}/docker.sock"]
     command += ["--storage-driver", "overlay2", "--exec-opt", "native.cgroupdriver=cgroupfs"]
     command += ["--cgroup-parent", f"/bench-{os.getpid()}", *options]
-    with open(folder / "log", "wb") as log:
+    with open(directory / "log", "wb") as log:
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
 
 
-def _wait_until_ready(folder: Path, process: subprocess.Popen[bytes]) -> BenchDaemon:
-    socket = folder / "docker.sock"
+def _wait_until_ready(directory: Path, process: subprocess.Popen[bytes]) -> BenchDaemon:
+    socket = directory / "docker.sock"
     deadline = time.monotonic() + 60
     while True:
         if process.poll() is not None or time.monotonic() > deadline:
-            raise RuntimeError(f"dockerd failed to start:\n{(folder / 'log').read_text()[-2000:]}")
+            raise RuntimeError(f"dockerd failed to start:\n{(directory / 'log').read_text()[-2000:]}")
         try:
             client = ApiClient(socket)
             client.ping()
@@ -122,18 +122,18 @@ def _remove_containers(peer: BenchDaemon) -> None:
     peer.client.close()
 
 
-def _clean_up(folder: Path) -> None:
+def _clean_up(directory: Path) -> None:
     """Remove dockerd's remaining mounts, its directory and its cgroups."""
     points = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
-    for point in sorted((p for p in points if p.startswith(f"{folder}/")), reverse=True):
+    for point in sorted((p for p in points if p.startswith(f"{directory}/")), reverse=True):
         run("umount", "-l", point, check=False)
-    shutil.rmtree(folder, ignore_errors=True)
+    shutil.rmtree(directory, ignore_errors=True)
     for controller in (Path("/sys/fs/cgroup"), *Path("/sys/fs/cgroup").iterdir()):
         _remove_cgroups(controller / f"bench-{os.getpid()}")
 
 
-def _remove_cgroups(folder: Path) -> None:
-    if folder.is_dir():
-        for path, _, _ in os.walk(folder, topdown=False):
+def _remove_cgroups(directory: Path) -> None:
+    if directory.is_dir():
+        for path, _, _ in os.walk(directory, topdown=False):
             with suppress(OSError):
                 os.rmdir(path)

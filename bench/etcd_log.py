@@ -33,9 +33,9 @@ async def measure(urls: list[str]) -> list[BenchResult]:
         lone_put, put_rate = await measure_put_latency(client), await measure_put_rate(client)
     async with open_store(EtcdLog(urls, "/bench", "bench")) as store:
         lone, rate = await measure_commit_latency(store), await measure_commit_rate(store)
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     async with open_store(EtcdLog(urls, "/bench", "bench")):
-        reopened = time.perf_counter() - begin
+        reopened = time.perf_counter() - started_at
     return [
         BenchResult(name="etcd_commit_1", value=lone * 1000, unit="ms", peer="put", peer_value=lone_put * 1000),
         BenchResult(name=f"etcd_commits_{PROPOSERS}", value=rate, unit="1/s", peer="puts", peer_value=put_rate),
@@ -51,9 +51,9 @@ async def measure_put_latency(client: EtcdClient) -> float:
     """Return the median latency of sequential puts, in seconds."""
     taken = []
     for number in range(SEQUENTIAL_COMMITS):
-        begin = time.perf_counter()
+        started_at = time.perf_counter()
         await client.txn([], [put_op(b"/raw/lone%d" % number, VALUE)])
-        taken.append(time.perf_counter() - begin)
+        taken.append(time.perf_counter() - started_at)
     return statistics.median(taken)
 
 
@@ -63,6 +63,6 @@ async def measure_put_rate(client: EtcdClient) -> float:
         for number in range(COMMITS_PER_PROPOSER):
             await client.txn([], [put_op(b"/raw/%d.%d" % (writer, number), VALUE)])
 
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     await asyncio.gather(*map(write, range(PROPOSERS)))
-    return PROPOSERS * COMMITS_PER_PROPOSER / (time.perf_counter() - begin)
+    return PROPOSERS * COMMITS_PER_PROPOSER / (time.perf_counter() - started_at)

@@ -29,10 +29,10 @@ _service_counter = count(1)
 
 
 def main() -> list[BenchResult]:
-    with lab(managers=3, workers=2) as made:
-        cuts = [time_leader_failover(made, Host.kill) for _ in range(ROUNDS)]
-        kills = [time_leader_failover(made, lambda leader: leader.kill_daemon("manager")) for _ in range(ROUNDS)]
-        workers = [time_worker_failover(made) for _ in range(WORKER_ROUNDS)]
+    with lab(managers=3, workers=2) as testbed:
+        cuts = [time_leader_failover(testbed, Host.kill) for _ in range(ROUNDS)]
+        kills = [time_leader_failover(testbed, lambda leader: leader.kill_daemon("manager")) for _ in range(ROUNDS)]
+        workers = [time_worker_failover(testbed) for _ in range(WORKER_ROUNDS)]
     figures = (
         ("leader_power_cut", statistics.median(cuts)),
         ("leader_power_cut_worst", max(cuts)),
@@ -43,10 +43,10 @@ def main() -> list[BenchResult]:
     return [BenchResult(name=name, value=value, unit="s") for name, value in figures]
 
 
-def time_leader_failover(made: ClusterLab, lose: Callable[[Host], None]) -> float:
+def time_leader_failover(testbed: ClusterLab, lose: Callable[[Host], None]) -> float:
     """Return the seconds until the next service create succeeds. The cluster is restored before returning."""
-    leader = made.cluster.leader()
-    other = next(manager for manager in made.managers if manager.name != leader.name)
+    leader = testbed.cluster.leader()
+    other = next(manager for manager in testbed.managers if manager.name != leader.name)
     created = f"next{next(_service_counter)}"
     started = time.monotonic()
     lose(leader)
@@ -54,8 +54,8 @@ def time_leader_failover(made: ClusterLab, lose: Callable[[Host], None]) -> floa
         time.sleep(0.01)
     taken = time.monotonic() - started
     leader.start()
-    made.cluster.until_ready()
-    made.cluster.ask("service", "rm", created)
+    testbed.cluster.until_ready()
+    testbed.cluster.ask("service", "rm", created)
     return taken
 
 
@@ -72,21 +72,21 @@ def _try_create_service(manager: Host, name: str) -> bool:
     return True
 
 
-def time_worker_failover(made: ClusterLab) -> float:
+def time_worker_failover(testbed: ClusterLab) -> float:
     """Return the seconds until all tasks of a lost worker run elsewhere."""
     replicas = ("--replicas", str(REPLICAS), "--stop-signal", "KILL")
-    made.cluster.ask(
+    testbed.cluster.ask(
         "service", "create", "--detach", "--no-resolve-image", "--name", "web", *replicas, "busybox", *SLEEP
     )
-    made.cluster.until_running("web", REPLICAS)
-    busy = Counter(task.host for task in made.cluster.running("web"))
-    victim = max(made.workers, key=lambda worker: busy[worker.name])
+    testbed.cluster.until_running("web", REPLICAS)
+    busy = Counter(task.host for task in testbed.cluster.running("web"))
+    victim = max(testbed.workers, key=lambda worker: busy[worker.name])
     assert busy[victim.name], "no worker runs any of the tasks"
     started = time.monotonic()
     victim.kill()
-    made.cluster.until_running("web", REPLICAS, without=[victim])
+    testbed.cluster.until_running("web", REPLICAS, without=[victim])
     taken = time.monotonic() - started
     victim.start()
-    made.cluster.until_ready()
-    made.cluster.ask("service", "rm", "web")
+    testbed.cluster.until_ready()
+    testbed.cluster.ask("service", "rm", "web")
     return taken

@@ -22,9 +22,9 @@ HOSTS, RATE, BYTES, LAYERS, ROUNDS = 5, "200mbit", 200_000_000, 4, 2
 
 
 def main() -> list[BenchResult]:
-    with lab(3, HOSTS - 3, "--insecure-registries", OUTSIDE, disk=2 << 30) as made, upstream(made) as registry:
-        _limit_links(made)
-        rounds = [_measure_round(made, registry, number) for number in range(ROUNDS)]
+    with lab(3, HOSTS - 3, "--insecure-registries", OUTSIDE, disk=2 << 30) as testbed, upstream(testbed) as registry:
+        _limit_links(testbed)
+        rounds = [_measure_round(testbed, registry, number) for number in range(ROUNDS)]
     alone, all_hosts, read, work = (min(values) for values in zip(*rounds, strict=True))
     return [
         BenchResult(name="five_hosts", value=all_hosts, unit="s", peer="one host alone", peer_value=alone),
@@ -33,11 +33,11 @@ def main() -> list[BenchResult]:
     ]
 
 
-def _limit_links(made: Lab) -> None:
+def _limit_links(testbed: Lab) -> None:
     """Rate-limit each host's link in both directions, and the registry's."""
-    for port in (BRIDGE, *(host.name for host in made.hosts)):
-        made.outside("tc", *_rate_limit_args(port))
-    for host in made.hosts:
+    for port in (BRIDGE, *(host.name for host in testbed.hosts)):
+        testbed.outside("tc", *_rate_limit_args(port))
+    for host in testbed.hosts:
         host.run("tc", *_rate_limit_args("eth0"))
 
 
@@ -45,17 +45,17 @@ def _rate_limit_args(device: str) -> Sequence[str]:
     return ("qdisc", "replace", "dev", device, "root", "tbf", "rate", RATE, "burst", "512kb", "latency", "100ms")
 
 
-def _measure_round(made: Lab, registry: Upstream, number: int) -> tuple[float, float, float, float]:
+def _measure_round(testbed: Lab, registry: Upstream, number: int) -> tuple[float, float, float, float]:
     """Return the seconds for one host and for all hosts, and the upstream MB read and CPU seconds of the latter."""
     times, read, work = [], 0.0, 0.0
-    for hosts in (made.hosts[-1:], made.hosts):
+    for hosts in (testbed.hosts[-1:], testbed.hosts):
         name = f"round{number}:{len(hosts)}"
         registry.push(name, [layer({f"f{n}": os.urandom(BYTES // LAYERS)}) for n in range(LAYERS)])
-        begin, before = time.perf_counter(), _cpu_seconds(hosts)
-        made.each(lambda host, name=name: _pull(host, name), hosts)  # type: ignore[misc]
-        times.append(time.perf_counter() - begin)
+        started_at, before = time.perf_counter(), _cpu_seconds(hosts)
+        testbed.each(lambda host, name=name: _pull(host, name), hosts)  # type: ignore[misc]
+        times.append(time.perf_counter() - started_at)
         read, work = registry.bytes() / 1e6, _cpu_seconds(hosts) - before
-        made.each(lambda host, name=name: host.docker("rmi", f"{UPSTREAM}/{name}"), hosts)  # type: ignore[misc]
+        testbed.each(lambda host, name=name: host.docker("rmi", f"{UPSTREAM}/{name}"), hosts)  # type: ignore[misc]
     return times[0], times[1], read, work
 
 

@@ -93,14 +93,14 @@ class HollowCluster(NamedTuple):
     client: ApiClient
     manager: subprocess.Popen[bytes]
     workers: subprocess.Popen[bytes]
-    folder: Path
+    directory: Path
 
     def manager_cpu_seconds(self) -> float:
         return _cpu_seconds(self.manager)
 
     def count_peers(self) -> int:
         """Return the total number of network peers known to all workers."""
-        return _read_progress(self.folder, self.workers)[2]
+        return _read_progress(self.directory, self.workers)[2]
 
     def count_running(self) -> int:
         return _count_running_tasks(self.client)
@@ -111,16 +111,16 @@ def measure(nodes: int, tasks: int, processes: int = 1) -> RunStats:
         return _measure(Path(name), nodes, tasks, processes)
 
 
-def _measure(folder: Path, nodes: int, tasks: int, processes: int) -> RunStats:
+def _measure(directory: Path, nodes: int, tasks: int, processes: int) -> RunStats:
     with ExitStack() as stack:
-        manager, client = stack.enter_context(_run_manager(folder, nodes))
-        before, begin = _cpu_seconds(manager), time.monotonic()
-        workers = [stack.enter_context(_run_workers(folder, *part)) for part in _partition_nodes(nodes, processes)]
-        poll_until(lambda: _read_progress(folder, *workers)[0] >= nodes, WAIT_TIMEOUT)
-        connected = poll_until(lambda: _count_ready_nodes(client) >= nodes, WAIT_TIMEOUT) - begin
+        manager, client = stack.enter_context(_run_manager(directory, nodes))
+        before, started_at = _cpu_seconds(manager), time.monotonic()
+        workers = [stack.enter_context(_run_workers(directory, *part)) for part in _partition_nodes(nodes, processes)]
+        poll_until(lambda: _read_progress(directory, *workers)[0] >= nodes, WAIT_TIMEOUT)
+        connected = poll_until(lambda: _count_ready_nodes(client) >= nodes, WAIT_TIMEOUT) - started_at
         connect_cpu = _cpu_seconds(manager) - before
         at_work = _cpu_seconds(manager), sum(map(_cpu_seconds, workers))
-        placed = _time_placement(client, tasks, lambda: _read_progress(folder, *workers)[1])
+        placed = _time_placement(client, tasks, lambda: _read_progress(directory, *workers)[1])
         manager_cpu, workers_cpu = _cpu_seconds(manager) - at_work[0], sum(map(_cpu_seconds, workers)) - at_work[1]
         return RunStats(
             connect=connected,
@@ -134,14 +134,14 @@ def _measure(folder: Path, nodes: int, tasks: int, processes: int) -> RunStats:
 
 
 @contextmanager
-def _run_manager(folder: Path, nodes: int) -> Iterator[tuple[subprocess.Popen[bytes], ApiClient]]:
+def _run_manager(directory: Path, nodes: int) -> Iterator[tuple[subprocess.Popen[bytes], ApiClient]]:
     """Start a manager whose cluster has this many nodes, and yield its process and a client."""
-    settings = Settings(root=folder / "manager", state=folder)
+    settings = Settings(root=directory / "manager", state=directory)
     asyncio.run(_seed_store(settings, nodes))
-    (folder / "settings.json").write_bytes(encode(settings))
-    command = [sys.executable, "-m", "shoal", "manager", str(folder / "settings.json"), str(os.getpid())]
+    (directory / "settings.json").write_bytes(encode(settings))
+    command = [sys.executable, "-m", "shoal", "manager", str(directory / "settings.json"), str(os.getpid())]
     with _run_process(
-        command, folder / "manager.log", encode_start(ManagerStart(standalone_identity(MANAGER)))
+        command, directory / "manager.log", encode_start(ManagerStart(standalone_identity(MANAGER)))
     ) as manager:
         poll_until(settings.manager_socket.exists, WAIT_TIMEOUT)
         with closing(ApiClient(settings.manager_socket, version="")) as client:
@@ -150,11 +150,11 @@ def _run_manager(folder: Path, nodes: int) -> Iterator[tuple[subprocess.Popen[by
 
 def _time_placement(client: ApiClient, tasks: int, started: Callable[[], int]) -> float:
     """Return the seconds until the API reports all tasks as running. It is polled only after the workers have started them."""
-    begin = time.monotonic()
+    started_at = time.monotonic()
     for number, start in enumerate(range(0, tasks, TASKS_PER_SERVICE)):
         client.post("/services/create", _service_spec(f"hollow{number}", min(TASKS_PER_SERVICE, tasks - start)))
     poll_until(lambda: started() >= tasks, WAIT_TIMEOUT)
-    return poll_until(lambda: _count_running_tasks(client) >= tasks, WAIT_TIMEOUT) - begin
+    return poll_until(lambda: _count_running_tasks(client) >= tasks, WAIT_TIMEOUT) - started_at
 
 
 def _partition_nodes(nodes: int, processes: int) -> list[tuple[int, int]]:
@@ -163,16 +163,16 @@ def _partition_nodes(nodes: int, processes: int) -> list[tuple[int, int]]:
     return [(first, end - first) for first, end in pairwise(bounds)]
 
 
-def _run_workers(folder: Path, first: int, count: int) -> AbstractContextManager[subprocess.Popen[bytes]]:
-    command = [sys.executable, "-m", "bench.hollow_workers", str(folder), str(first), str(count)]
-    return _run_process(command, folder / f"workers{first}.log")
+def _run_workers(directory: Path, first: int, count: int) -> AbstractContextManager[subprocess.Popen[bytes]]:
+    command = [sys.executable, "-m", "bench.hollow_workers", str(directory), str(first), str(count)]
+    return _run_process(command, directory / f"workers{first}.log")
 
 
-def _read_progress(folder: Path, *workers: subprocess.Popen[bytes]) -> tuple[int, int, int]:
+def _read_progress(directory: Path, *workers: subprocess.Popen[bytes]) -> tuple[int, int, int]:
     """Return the counts of open sessions, started containers and known peers. Raises RuntimeError if a worker process exited."""
     if any(process.poll() is not None for process in workers):
         raise RuntimeError("a worker process exited unexpectedly")
-    told = [[int(word) for word in path.read_text().split()] for path in folder.glob("progress*[0-9]")]
+    told = [[int(word) for word in path.read_text().split()] for path in directory.glob("progress*[0-9]")]
     connected, started, peers = (sum(one[number] for one in told) for number in range(3))
     return connected, started, peers
 
@@ -198,20 +198,20 @@ async def _seed_store(settings: Settings, nodes: int) -> None:
 def run_hollow_cluster(nodes: int) -> Iterator[HollowCluster]:
     """Run a manager and this many simulated workers, all connected."""
     with tempfile.TemporaryDirectory(prefix="shoal-hollow-", dir=_TMPFS) as name, ExitStack() as stack:
-        folder = Path(name)
-        manager, client = stack.enter_context(_run_manager(folder, nodes))
-        workers = stack.enter_context(_run_workers(folder, 0, nodes))
-        poll_until(lambda: _read_progress(folder, workers)[0] >= nodes, WAIT_TIMEOUT)
+        directory = Path(name)
+        manager, client = stack.enter_context(_run_manager(directory, nodes))
+        workers = stack.enter_context(_run_workers(directory, 0, nodes))
+        poll_until(lambda: _read_progress(directory, workers)[0] >= nodes, WAIT_TIMEOUT)
         poll_until(lambda: _count_ready_nodes(client) >= nodes, WAIT_TIMEOUT)
-        yield HollowCluster(client, manager, workers, folder)
+        yield HollowCluster(client, manager, workers, directory)
 
 
 @contextmanager
-def _run_process(command: list[str], log: Path, told: bytes = b"") -> Iterator[subprocess.Popen[bytes]]:
+def _run_process(command: list[str], log: Path, stdin_data: bytes = b"") -> Iterator[subprocess.Popen[bytes]]:
     with log.open("wb") as output:
         process = subprocess.Popen(command, cwd=REPO, stdin=subprocess.PIPE, stdout=output, stderr=output)
     assert process.stdin is not None
-    process.stdin.write(told)
+    process.stdin.write(stdin_data)
     process.stdin.flush()
     try:
         yield process

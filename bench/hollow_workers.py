@@ -116,7 +116,7 @@ class HollowNetworks:
     def attached_containers(self) -> Sequence[str]:
         return ()
 
-    async def ensure_network(self, network: Network, *, patient: bool = False) -> None: ...
+    async def ensure_network(self, network: Network, *, wait: bool = False) -> None: ...
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None: ...
 
@@ -143,13 +143,13 @@ class HollowSession(ManagerSession):
             self._progress.connected += 1
 
 
-async def run_workers(folder: Path, first: int, count: int) -> None:
+async def run_workers(directory: Path, first: int, count: int) -> None:
     """Run the workers. Sessions open in batches, because here one process does the work of many machines."""
     progress = ProgressCounters()
     async with asyncio.TaskGroup() as group:
-        group.create_task(progress.write_periodically(folder / f"progress{first}"))
+        group.create_task(progress.write_periodically(directory / f"progress{first}"))
         for number in range(first, first + count):
-            settings = Settings(root=folder / "workers" / str(number), state=folder)
+            settings = Settings(root=directory / "workers" / str(number), state=directory)
             networks: ClusterNetworks = HollowNetworks(progress)
             engine: Any = SimpleNamespace(settings=settings, networks=networks)
             session = HollowSession(

@@ -40,8 +40,8 @@ LOG_KEY = bytes(32)  # all logs are encrypted
 
 
 def main() -> list[BenchResult]:
-    with tempfile.TemporaryDirectory(prefix="shoal-bench-") as folder, etcd(3, where=Path(folder)) as servers:
-        lone, rate, lone_put, put_rate = asyncio.run(measure(Path(folder), servers.leader.url))
+    with tempfile.TemporaryDirectory(prefix="shoal-bench-") as directory, etcd(3, where=Path(directory)) as servers:
+        lone, rate, lone_put, put_rate = asyncio.run(measure(Path(directory), servers.leader.url))
     return [
         BenchResult(
             name="managers_commit_1", value=lone * 1000, unit="ms", peer="etcd put", peer_value=lone_put * 1000
@@ -71,14 +71,14 @@ async def measure(folder: Path, etcd_url: str) -> tuple[float, float, float, flo
 
 
 @asynccontextmanager
-async def run_manager(folder: Path, identity: Identity, leader: str) -> AsyncIterator[tuple[StateStore, str]]:
+async def run_manager(directory: Path, identity: Identity, leader: str) -> AsyncIterator[tuple[StateStore, str]]:
     """Run a manager's log and store, joining `leader` if given. Yield the store and the listen address."""
     tls = Tls(identity)
     app = http.create_application()
     app.router.add_route("*", "/{path:.*}", lambda request: handlers[request.path](request))
     async with serving(app, tls=tls.server) as address:
         peers = Peers(identity.node_id, address, context=lambda: tls.client, identify=_node_id)
-        log = RaftLog(folder, identity.node_id, address=address, joins=bool(leader), keys=[LOG_KEY], transport=peers)
+        log = RaftLog(directory, identity.node_id, address=address, joins=bool(leader), keys=[LOG_KEY], transport=peers)
         handlers = {found.path: found.handler for found in [*peers.routes(), join_route(log, _node_id)]}
         async with open_store(log) as store:
             if leader:
@@ -92,9 +92,9 @@ def _node_id(request: web.Request) -> str | None:
 
 
 @contextmanager
-def spawn_manager(folder: Path, identity: Identity, leader: str) -> Iterator:  # type: ignore[type-arg]
+def spawn_manager(directory: Path, identity: Identity, leader: str) -> Iterator:  # type: ignore[type-arg]
     """Run a manager in a separate process during the block, and yield its stdout."""
-    command = [sys.executable, "-m", "bench.managers", str(folder), leader]
+    command = [sys.executable, "-m", "bench.managers", str(directory), leader]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdin is not None
         process.stdin.write(msgspec.json.encode(identity).decode() + "\n")
@@ -103,11 +103,11 @@ def spawn_manager(folder: Path, identity: Identity, leader: str) -> Iterator:  #
         process.stdin.close()
 
 
-async def run_child_manager(folder: Path, leader: str) -> None:
+async def run_child_manager(directory: Path, leader: str) -> None:
     """Run the manager of a child process until its stdin closes."""
     log_to_stderr()
     identity = msgspec.json.decode(sys.stdin.readline(), type=Identity)
-    async with run_manager(folder, identity, leader):
+    async with run_manager(directory, identity, leader):
         print("voter", flush=True)
         await asyncio.to_thread(sys.stdin.read)
 

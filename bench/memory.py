@@ -66,11 +66,11 @@ def _pids() -> list[int]:
 
 def _belongs_to_daemon(pid: int, peer: BenchDaemon) -> bool:
     """Return whether the process or an ancestor is the daemon, or has the daemon's directory in its command line."""
-    folder = str(peer.socket.parent.parent if peer.name == "shoal" else peer.socket.parent)
+    directory = str(peer.socket.parent.parent if peer.name == "shoal" else peer.socket.parent)
     seen: set[int] = set()
     while pid > 1 and pid not in seen:
         seen.add(pid)
-        if pid == peer.main_pid or folder in _read_proc_file(pid, "cmdline"):
+        if pid == peer.main_pid or directory in _read_proc_file(pid, "cmdline"):
             return True
         pid = _parent_pid(pid)
     return False

@@ -20,20 +20,20 @@ QUIET_PERIOD = 3.0  # seconds without change that count as converged
 
 
 def main(nodes: int = 1000) -> list[BenchResult]:
-    with run_hollow_cluster(nodes) as cast:
-        network = cast.client.post("/networks/create", NETWORK)["Id"]
-        begin, before = time.monotonic(), cast.manager_cpu_seconds()
-        cast.client.post("/services/create", _service_spec("everywhere", network, {"Global": {}}))
-        poll_until(lambda: cast.count_peers() >= nodes * (nodes - 1), WAIT_TIMEOUT)
-        _wait_until_quiet(cast)
+    with run_hollow_cluster(nodes) as cluster:
+        network = cluster.client.post("/networks/create", NETWORK)["Id"]
+        started_at, before = time.monotonic(), cluster.manager_cpu_seconds()
+        cluster.client.post("/services/create", _service_spec("everywhere", network, {"Global": {}}))
+        poll_until(lambda: cluster.count_peers() >= nodes * (nodes - 1), WAIT_TIMEOUT)
+        _wait_until_quiet(cluster)
         filled = BenchResult(
-            name=f"mesh_fill_{format_count(nodes)}_s", value=time.monotonic() - begin - QUIET_PERIOD, unit="s"
+            name=f"mesh_fill_{format_count(nodes)}_s", value=time.monotonic() - started_at - QUIET_PERIOD, unit="s"
         )
         filling = BenchResult(
-            name=f"mesh_fill_{format_count(nodes)}_cpu_s", value=cast.manager_cpu_seconds() - before, unit="s"
+            name=f"mesh_fill_{format_count(nodes)}_cpu_s", value=cluster.manager_cpu_seconds() - before, unit="s"
         )
         one = [
-            _measure_change(cast, nodes, lambda number=number: _add_task(cast, network, number))  # type: ignore[misc]
+            _measure_change(cluster, nodes, lambda number=number: _add_task(cluster, network, number))  # type: ignore[misc]
             for number in range(ROUNDS)
         ]
         waits, costs = zip(*one, strict=True)
@@ -45,36 +45,36 @@ def main(nodes: int = 1000) -> list[BenchResult]:
         ]
 
 
-def _measure_change(cast: HollowCluster, nodes: int, change: Callable[[], None]) -> tuple[float, float]:
+def _measure_change(cluster: HollowCluster, nodes: int, change: Callable[[], None]) -> tuple[float, float]:
     """Return the seconds until all other nodes know of one more task, and the manager's CPU seconds for it."""
-    idle = _idle_cpu_share(cast)
-    known, before, begin = cast.count_peers(), cast.manager_cpu_seconds(), time.monotonic()
+    idle = _idle_cpu_share(cluster)
+    known, before, started_at = cluster.count_peers(), cluster.manager_cpu_seconds(), time.monotonic()
     change()
-    poll_until(lambda: cast.count_peers() >= known + nodes - 1, WAIT_TIMEOUT)
-    heard = time.monotonic() - begin
-    _wait_until_quiet(cast)
-    spent = time.monotonic() - begin
-    return heard, cast.manager_cpu_seconds() - before - idle * spent
+    poll_until(lambda: cluster.count_peers() >= known + nodes - 1, WAIT_TIMEOUT)
+    heard = time.monotonic() - started_at
+    _wait_until_quiet(cluster)
+    spent = time.monotonic() - started_at
+    return heard, cluster.manager_cpu_seconds() - before - idle * spent
 
 
-def _idle_cpu_share(cast: HollowCluster) -> float:
+def _idle_cpu_share(cluster: HollowCluster) -> float:
     """Return the fraction of a CPU that the manager spends on heartbeats."""
-    before, begin = cast.manager_cpu_seconds(), time.monotonic()
+    before, started_at = cluster.manager_cpu_seconds(), time.monotonic()
     time.sleep(QUIET_PERIOD)
-    return (cast.manager_cpu_seconds() - before) / (time.monotonic() - begin)
+    return (cluster.manager_cpu_seconds() - before) / (time.monotonic() - started_at)
 
 
-def _wait_until_quiet(cast: HollowCluster) -> None:
+def _wait_until_quiet(cluster: HollowCluster) -> None:
     """Wait until the peer count stops changing, so that the manager handles only heartbeats."""
     last, since = -1, time.monotonic()
     while time.monotonic() - since < QUIET_PERIOD:
-        if (known := cast.count_peers()) != last:
+        if (known := cluster.count_peers()) != last:
             last, since = known, time.monotonic()
         time.sleep(0.1)
 
 
-def _add_task(cast: HollowCluster, network: str, number: int) -> None:
-    cast.client.post("/services/create", _service_spec(f"more{number}", network, {"Replicated": {"Replicas": 1}}))
+def _add_task(cluster: HollowCluster, network: str, number: int) -> None:
+    cluster.client.post("/services/create", _service_spec(f"more{number}", network, {"Replicated": {"Replicas": 1}}))
 
 
 def _service_spec(name: str, network: str, mode: dict[str, Any]) -> dict[str, Any]:

@@ -49,13 +49,13 @@ LAYOUTS = (VolumeLayout("one_file", 1), VolumeLayout("small_files", VOLUME_SIZE 
 
 
 def main() -> list[BenchResult]:
-    with lab(1, 1, new=True, disk=4 * VOLUME_SIZE, disks=DISK) as made:
-        return [measure(made, shape) for shape in LAYOUTS]
+    with lab(1, 1, new=True, disk=4 * VOLUME_SIZE, disks=DISK) as testbed:
+        return [measure(testbed, layout) for layout in LAYOUTS]
 
 
 def measure(made: ClusterLab, shape: VolumeLayout) -> BenchResult:
-    with TemporaryDirectory(dir=DISK, prefix="shoal-move-") as folder:
-        service = VolumeService(made, shape, Path(folder))
+    with TemporaryDirectory(dir=DISK, prefix="shoal-move-") as directory:
+        service = VolumeService(made, shape, Path(directory))
         home = made.host(made.cluster.running(service.name)[0].host)
         other = next(host for host in made.hosts if host.name != home.name)
         service.fill_volume(home)

@@ -70,28 +70,30 @@ print(json.dumps(took))
 class NetworkPath(NamedTuple):
     """The network namespace files of both ends, as their hosts see them, and the remote end's address."""
 
-    here: str
-    there: str
+    client_netns: str
+    server_netns: str
     address: str
 
 
-def measure_throughput(ends: tuple[Host, Host], ways: Sequence[NetworkPath]) -> list[float]:
+def measure_throughput(ends: tuple[Host, Host], paths: Sequence[NetworkPath]) -> list[float]:
     """Return the bits per second of one TCP stream over each path."""
-    return [_BULK_SIZE * 8 / seconds for seconds in _exchange(ends, ways, _BULK_SIZE)]
+    return [_BULK_SIZE * 8 / seconds for seconds in _exchange(ends, paths, _BULK_SIZE)]
 
 
-def measure_round_trip(ends: tuple[Host, Host], ways: Sequence[NetworkPath]) -> list[float]:
+def measure_round_trip(ends: tuple[Host, Host], paths: Sequence[NetworkPath]) -> list[float]:
     """Return the round-trip seconds of one byte over each path, on an established TCP connection."""
-    return _exchange(ends, ways, 1)
+    return _exchange(ends, paths, 1)
 
 
-def _exchange(ends: tuple[Host, Host], ways: Sequence[NetworkPath], size: int) -> list[float]:
+def _exchange(ends: tuple[Host, Host], paths: Sequence[NetworkPath], size: int) -> list[float]:
     """Return the median seconds to send `size` bytes over each path and receive the acknowledgment."""
     source, target = ends
     given = (str(size), str(_SAMPLE_SECONDS), str(_CONNECTIONS))
-    answer = target.command("python3", "-c", _SERVER_SCRIPT, *given, *(way.there for way in ways))
+    answer = target.command("python3", "-c", _SERVER_SCRIPT, *given, *(way.server_netns for way in paths))
     with subprocess.Popen(answer, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         assert server.stdout.readline() == "listening\n"
-        asked = source.run("python3", "-c", _CLIENT_SCRIPT, *given, *(f"{way.here}={way.address}" for way in ways))
+        asked = source.run(
+            "python3", "-c", _CLIENT_SCRIPT, *given, *(f"{way.client_netns}={way.address}" for way in paths)
+        )
     return [statistics.median(took) for took in json.loads(asked)]

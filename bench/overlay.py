@@ -31,10 +31,10 @@ _ENDPOINTS = (("a", 1), ("b", 2))  # the two ends of the manual setups
 
 
 def main() -> list[BenchResult]:
-    with lab(managers=1, workers=1) as made:
-        rates, trips = _measure_unencrypted(made)
+    with lab(managers=1, workers=1) as testbed:
+        rates, trips = _measure_unencrypted(testbed)
         overlay, by_hand, vip, direct = rates
-        encrypted, tunnel = _measure_encrypted(made)
+        encrypted, tunnel = _measure_encrypted(testbed)
     many, one_more = asyncio.run(_measure_programming())
     return [
         BenchResult(name="tcp_ratio", value=overlay / 1e9, unit="Gbit/s", peer="by hand", peer_value=by_hand / 1e9),
@@ -49,34 +49,34 @@ def main() -> list[BenchResult]:
     ]
 
 
-def _measure_unencrypted(made: ClusterLab) -> tuple[list[float], list[float]]:
+def _measure_unencrypted(testbed: ClusterLab) -> tuple[list[float], list[float]]:
     """Return bits per second and round-trip seconds for the overlay, the manual VXLAN, a VIP, and the task's address."""
-    one, two = made.hosts
-    client, server = _deploy_pair(made, "app", "client", "server")
+    one, two = testbed.hosts
+    client, server = _deploy_pair(testbed, "app", "client", "server")
     found = one.docker("exec", _container_id(one, "client"), "nslookup", "-type=a", "server")
     vip = found.partition("Name:")[2].split("Address: ")[1].split()[0]
     address = _address(two, "server")
     _set_up_vxlan(one, two)
     direct, hand = NetworkPath(client, server, address), NetworkPath("/run/netns/a", "/run/netns/b", "10.200.0.2")
-    ways = (direct, hand, NetworkPath(client, server, vip), direct)
-    return measure_throughput((one, two), ways), measure_round_trip((one, two), ways)
+    paths = (direct, hand, NetworkPath(client, server, vip), direct)
+    return measure_throughput((one, two), paths), measure_round_trip((one, two), paths)
 
 
-def _deploy_pair(made: ClusterLab, network: str, *names: str, options: tuple[str, ...] = ()) -> tuple[str, str]:
+def _deploy_pair(testbed: ClusterLab, network: str, *names: str, options: tuple[str, ...] = ()) -> tuple[str, str]:
     """Create a network with one named service on each host, and return their network namespaces."""
-    made.cluster.ask("network", "create", "-d", "overlay", *options, network)
+    testbed.cluster.ask("network", "create", "-d", "overlay", *options, network)
     words = ("service", "create", "--detach", "--no-resolve-image", "--network", network, "--constraint")
-    for name, host in zip(names, made.hosts, strict=True):
-        made.cluster.ask(*words, f"node.hostname=={host.name}", "--name", name, "busybox", *SLEEP)
-        made.cluster.until_running(name, 1)
-    first, second = (_namespace(host, name) for name, host in zip(names, made.hosts, strict=True))
+    for name, host in zip(names, testbed.hosts, strict=True):
+        testbed.cluster.ask(*words, f"node.hostname=={host.name}", "--name", name, "busybox", *SLEEP)
+        testbed.cluster.until_running(name, 1)
+    first, second = (_namespace(host, name) for name, host in zip(names, testbed.hosts, strict=True))
     return first, second
 
 
-def _measure_encrypted(made: ClusterLab) -> list[float]:
+def _measure_encrypted(testbed: ClusterLab) -> list[float]:
     """Return the bits per second of an encrypted network, and of a manual tunnel between the hosts."""
-    one, two = made.hosts
-    asker, answerer = _deploy_pair(made, "back", "asker", "answerer", options=("--opt", "encrypted"))
+    one, two = testbed.hosts
+    asker, answerer = _deploy_pair(testbed, "back", "asker", "answerer", options=("--opt", "encrypted"))
     _set_up_wireguard(one, two)
     host = "/proc/1/ns/net"
     return measure_throughput(

@@ -66,9 +66,9 @@ def _docker_result(daemon: Daemon, peer: BenchDaemon, kind: str) -> BenchResult:
 
 
 def _time_docker_pull(peer: BenchDaemon, name: str) -> float:
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     run("docker", "-H", peer.url, "pull", "-q", name)
-    took = time.perf_counter() - begin
+    took = time.perf_counter() - started_at
     run("docker", "-H", peer.url, "rmi", name)
     return took
 
@@ -76,9 +76,9 @@ def _time_docker_pull(peer: BenchDaemon, name: str) -> float:
 def _measure(daemon: Daemon, kind: str, tars: list[bytes], disk: Path, suffix: str) -> BenchResult:
     name = f"localhost:5000/{kind}:1"
     _publish(daemon, name, _compress_layers(archive(tars, [name]), _COMPRESSORS[kind]))
-    with _skopeo_storage(disk) as folder:
+    with _skopeo_storage(disk) as directory:
         ours, theirs = interleaved_medians(
-            ROUNDS, lambda: _time_pull(daemon, name), lambda: _time_skopeo(daemon, name, folder)
+            ROUNDS, lambda: _time_pull(daemon, name), lambda: _time_skopeo(daemon, name, directory)
         )
     figure = f"pull_{LAYERS}_layers_{kind}{suffix}"
     return BenchResult(name=figure, value=ours, unit="s", peer="skopeo", peer_value=theirs)
@@ -87,8 +87,8 @@ def _measure(daemon: Daemon, kind: str, tars: list[bytes], disk: Path, suffix: s
 @contextmanager
 def journaled_disk() -> Iterator[Path]:
     """Provide a private ext4. Its journal keeps timings stable regardless of earlier deletions."""
-    folder = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_TMPFS))
-    file, point = folder / "ext4", folder / "d"
+    directory = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_TMPFS))
+    file, point = directory / "ext4", directory / "d"
     point.mkdir()
     try:
         run("truncate", "--size", str(_DISK_SIZE), str(file))
@@ -97,39 +97,39 @@ def journaled_disk() -> Iterator[Path]:
         yield point
     finally:
         run("umount", str(point), check=False)
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
 def _time_pull(daemon: Daemon, name: str) -> float:
     repository, _, tag = name.rpartition(":")
-    begin = time.perf_counter()
-    said = daemon.curl(f"/images/create?fromImage={repository}&tag={tag}", "-X", "POST")
-    took = time.perf_counter() - begin
-    assert "Downloaded newer image" in said, said[-500:]
+    started_at = time.perf_counter()
+    output = daemon.curl(f"/images/create?fromImage={repository}&tag={tag}", "-X", "POST")
+    took = time.perf_counter() - started_at
+    assert "Downloaded newer image" in output, output[-500:]
     daemon.docker("rmi", name)
     return took
 
 
-def _time_skopeo(daemon: Daemon, name: str, folder: Path) -> float:
-    store = f"containers-storage:[overlay@{folder}/root+{folder}/run]app:1"
+def _time_skopeo(daemon: Daemon, name: str, directory: Path) -> float:
+    store = f"containers-storage:[overlay@{directory}/root+{directory}/run]app:1"
     command = ["skopeo", "--insecure-policy", "copy", "-q", "--src-tls-verify=false", f"docker://{name}", store]
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     run(*daemon.inside(*command))
-    took = time.perf_counter() - begin
+    took = time.perf_counter() - started_at
     run("skopeo", "delete", store)
     return took
 
 
 @contextmanager
 def _skopeo_storage(disk: Path) -> Iterator[Path]:
-    folder = Path(tempfile.mkdtemp(prefix="shoal-skopeo-", dir=disk))
+    directory = Path(tempfile.mkdtemp(prefix="shoal-skopeo-", dir=disk))
     try:
-        yield folder
+        yield directory
     finally:
         for line in Path("/proc/self/mountinfo").read_text().splitlines():
-            if (point := line.split()[4]).startswith(f"{folder}/"):
+            if (point := line.split()[4]).startswith(f"{directory}/"):
                 run("umount", "-l", point, check=False)
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
 def _publish(daemon: Daemon, name: str, data: bytes) -> None:
@@ -165,8 +165,8 @@ def _make_layers() -> list[bytes]:
 
 def _sample_files() -> Iterator[Path]:
     """Yield many small files and some large ones, in the same order on every run on one machine."""
-    for folder, _, names in os.walk("/usr"):
+    for directory, _, names in os.walk("/usr"):
         for name in sorted(names):
-            path = Path(folder, name)
+            path = Path(directory, name)
             if path.is_file() and not path.is_symlink() and path.stat().st_size < (4 << 20):
                 yield path

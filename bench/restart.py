@@ -27,8 +27,8 @@ def main() -> list[BenchResult]:
 def _time_restart(daemon: Daemon) -> float:
     """Restart the daemon and return the milliseconds until it responds."""
     daemon.stop()
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     daemon.start(wait=False)
     while not daemon.answers():
         time.sleep(0.01)
-    return (time.perf_counter() - begin) * 1000
+    return (time.perf_counter() - started_at) * 1000

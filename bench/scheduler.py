@@ -59,12 +59,12 @@ async def measure(tasks: int, nodes: int, constraints: list[str]) -> tuple[float
     async with open_store(MemoryLog()) as store:
         await _seed_store(store, tasks, nodes, constraints)
         agenda, events = WorkQueue([Scheduler()]), store.watch()
-        begin, begin_used = time.perf_counter(), time.process_time()
+        started_at, begin_used = time.perf_counter(), time.process_time()
         agenda.start(store.view())
         while (batch := agenda.next_batch(store.view())) is not None:
             await store.commit(batch.changes)
             agenda.observe(await anext(events))
-        taken = time.perf_counter() - begin, time.process_time() - begin_used
+        taken = time.perf_counter() - started_at, time.process_time() - begin_used
         assert len(store.view().find(Task, "state", TaskState.ASSIGNED)) == tasks
     return taken
 

@@ -41,10 +41,10 @@ def main() -> list[BenchResult]:
     with (
         run_shoald("--registry", f"localhost:{_SHOAL_REGISTRY_PORT}") as (_, daemon),
         docker_registry(daemon, _DOCKER_REGISTRY_PORT),
-        _temp_dir() as folder,
+        _temp_dir() as directory,
     ):
-        blob = _create_blob(folder)
-        return [*_measure_registries(daemon, blob), _measure_mutual_tls(daemon, folder, blob)]
+        blob = _create_blob(directory)
+        return [*_measure_registries(daemon, blob), _measure_mutual_tls(daemon, directory, blob)]
 
 
 def _measure_registries(daemon: Daemon, blob: Path) -> list[BenchResult]:
@@ -72,42 +72,42 @@ def _cpu_seconds(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def _measure_mutual_tls(daemon: Daemon, folder: Path, blob: Path) -> BenchResult:
+def _measure_mutual_tls(daemon: Daemon, directory: Path, blob: Path) -> BenchResult:
     root = RootIssuer()
     holder, asker = root.identity(_SERVER_NODE), root.identity(_CLIENT_NODE)
     for name, identity in ((_SERVER_NODE, holder), (_CLIENT_NODE, asker)):
         assert identity.keys is not None
-        (folder / f"{name}.pem").write_text(identity.certificate)
-        (folder / f"{name}-key.pem").write_text(identity.keys.tls)
-    (folder / "ca.pem").write_text(root.pem)
-    (folder / "holder.json").write_bytes(_encode_identity(holder))
+        (directory / f"{name}.pem").write_text(identity.certificate)
+        (directory / f"{name}-key.pem").write_text(identity.keys.tls)
+    (directory / "ca.pem").write_text(root.pem)
+    (directory / "holder.json").write_bytes(_encode_identity(holder))
     digest = bytes.fromhex(blob.name)
     grant = grants.issue_grant(
-        grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE), _CLIENT_NODE, digest, proved=True, now=time.time()
+        grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE), _CLIENT_NODE, digest, allow_private=True, now=time.time()
     )
-    options = [*_curl_tls_options(folder, _PEER_PORT), "-H", f"Shoal-Grant: {grant}"]
+    options = [*_curl_tls_options(directory, _PEER_PORT), "-H", f"Shoal-Grant: {grant}"]
     url = f"https://shoal-manager:{_PEER_PORT}/shoal/v1/blobs/sha256:{blob.name}"
-    command = [sys.executable, "-m", "bench.serve", str(folder), str(_PEER_PORT)]
-    with _run_server(daemon, command, _PEER_PORT), _nginx(daemon, folder) as peer:
+    command = [sys.executable, "-m", "bench.serve", str(directory), str(_PEER_PORT)]
+    with _run_server(daemon, command, _PEER_PORT), _nginx(daemon, directory) as peer:
         if not peer:
             return BenchResult(name="serve_blob_mutual_tls", value=_download_speed(daemon, url, *options), unit="MB/s")
         theirs = f"https://shoal-manager:{_NGINX_PORT}/{blob.name}"
         values = interleaved_medians(
             ROUNDS,
             lambda: _download_speed(daemon, url, *options),
-            lambda: _download_speed(daemon, theirs, *_curl_tls_options(folder, _NGINX_PORT)),
+            lambda: _download_speed(daemon, theirs, *_curl_tls_options(directory, _NGINX_PORT)),
         )
     return BenchResult(name="serve_blob_mutual_tls", value=values[0], unit="MB/s", peer="nginx", peer_value=values[1])
 
 
-def _curl_tls_options(folder: Path, port: int) -> list[str]:
+def _curl_tls_options(directory: Path, port: int) -> list[str]:
     files = [
         "--cacert",
-        str(folder / "ca.pem"),
+        str(directory / "ca.pem"),
         "--cert",
-        str(folder / "asker.pem"),
+        str(directory / "asker.pem"),
         "--key",
-        str(folder / "asker-key.pem"),
+        str(directory / "asker-key.pem"),
     ]
     return [*files, "--resolve", f"shoal-manager:{port}:127.0.0.1"]
 
@@ -128,23 +128,23 @@ def _push(daemon: Daemon, blob: Path, registry: str) -> str:
 
 
 @contextmanager
-def _nginx(daemon: Daemon, folder: Path) -> Iterator[bool]:
+def _nginx(daemon: Daemon, directory: Path) -> Iterator[bool]:
     """Run nginx with mutual TLS. Yield False if it is not installed."""
     program = shutil.which("nginx")
     if program is None:
         yield False
         return
-    config = folder / "nginx.conf"
+    config = directory / "nginx.conf"
     config.write_text(f"""
-daemon off; pid {folder}/nginx.pid; error_log stderr; worker_processes 1;
+daemon off; pid {directory}/nginx.pid; error_log stderr; worker_processes 1;
 events {{}}
-http {{ access_log off; sendfile on; client_body_temp_path {folder}/t1; proxy_temp_path {folder}/t2;
-  fastcgi_temp_path {folder}/t3; uwsgi_temp_path {folder}/t4; scgi_temp_path {folder}/t5;
-  server {{ listen 127.0.0.1:{_NGINX_PORT} ssl; root {folder}/blobs; ssl_protocols TLSv1.3;
-    ssl_certificate {folder}/holder.pem; ssl_certificate_key {folder}/holder-key.pem;
-    ssl_client_certificate {folder}/ca.pem; ssl_verify_client on; }} }}
+http {{ access_log off; sendfile on; client_body_temp_path {directory}/t1; proxy_temp_path {directory}/t2;
+  fastcgi_temp_path {directory}/t3; uwsgi_temp_path {directory}/t4; scgi_temp_path {directory}/t5;
+  server {{ listen 127.0.0.1:{_NGINX_PORT} ssl; root {directory}/blobs; ssl_protocols TLSv1.3;
+    ssl_certificate {directory}/holder.pem; ssl_certificate_key {directory}/holder-key.pem;
+    ssl_client_certificate {directory}/ca.pem; ssl_verify_client on; }} }}
 """)
-    with _run_server(daemon, [program, "-p", str(folder), "-c", str(config)], _NGINX_PORT):
+    with _run_server(daemon, [program, "-p", str(directory), "-c", str(config)], _NGINX_PORT):
         yield True
 
 
@@ -162,17 +162,17 @@ def _run_server(daemon: Daemon, command: Sequence[str], port: int) -> Iterator[N
 
 @contextmanager
 def _temp_dir() -> Iterator[Path]:
-    folder = Path(tempfile.mkdtemp(prefix="shoal-serve-", dir=_TMPFS))
+    directory = Path(tempfile.mkdtemp(prefix="shoal-serve-", dir=_TMPFS))
     try:
-        folder.chmod(0o755)
-        yield folder
+        directory.chmod(0o755)
+        yield directory
     finally:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
-def _create_blob(folder: Path) -> Path:
+def _create_blob(directory: Path) -> Path:
     data = os.urandom(_BLOB_SIZE)
-    path = folder / "blobs" / hashlib.sha256(data).hexdigest()
+    path = directory / "blobs" / hashlib.sha256(data).hexdigest()
     path.parent.mkdir()
     path.write_bytes(data)
     path.chmod(0o644)
@@ -185,7 +185,7 @@ def _encode_identity(identity: object) -> bytes:
     return msgspec.json.encode(identity)
 
 
-async def _serve(folder: Path, port: int) -> None:
+async def _serve(directory: Path, port: int) -> None:
     """Serve a node's peer port as the daemon does."""
     import msgspec
 
@@ -198,12 +198,12 @@ async def _serve(folder: Path, port: int) -> None:
     from worker.images.p2p.server import PeerServer
     from worker.images.store import LocalImages
 
-    parts = LocalImages(Settings(root=folder / "node"), EventBus()).components
+    parts = LocalImages(Settings(root=directory / "node"), EventBus()).components
     parts.layout.create_directories()
-    for blob in (folder / "blobs").iterdir():
+    for blob in (directory / "blobs").iterdir():
         with suppress(FileExistsError):
             os.link(blob, parts.layout.blobs / blob.name)
-    identity = msgspec.json.decode((folder / "holder.json").read_bytes(), type=Identity)
+    identity = msgspec.json.decode((directory / "holder.json").read_bytes(), type=Identity)
     arrivals = ActiveDownloads(parts.layout)
     line = BlobLocator(BlobInventory(parts.layout, arrivals))
     line.grant_key = grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE)

@@ -32,12 +32,12 @@ def main() -> list[BenchResult]:
 
 def time_service_start(peer: BenchDaemon, count: int) -> float:
     """Return the seconds from a service's creation until all its tasks run. The service is removed afterward."""
-    begin = time.monotonic()
+    started_at = time.monotonic()
     id = peer.client.post("/services/create", service_spec("bench", peer.image_id(), count))["ID"]
     end = poll_until(lambda: count_running_tasks(peer, id) >= count)
     peer.client.delete(f"/services/{id}")
     poll_until(lambda: not peer.client.get("/containers/json?all=1"))
-    return end - begin
+    return end - started_at
 
 
 def service_spec(name: str, image: str, replicas: int) -> dict[str, Any]:

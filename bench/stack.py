@@ -37,8 +37,8 @@ def _time_stack_rm(peer: BenchDaemon, program: str) -> tuple[float, float]:
         spec = service_spec(f"{_STACK}_{number}", image, 1)
         peer.client.post("/services/create", {**spec, "Labels": labels})
     poll_until(lambda: len(peer.client.get("/containers/json")) == SERVICES)
-    begin = time.monotonic()
+    started_at = time.monotonic()
     subprocess.run([program, "-H", peer.url, "stack", "rm", _STACK], check=True, env=USER_ENV, capture_output=True)
     returned = time.monotonic()
     gone = poll_until(lambda: not peer.client.get("/containers/json?all=1"))
-    return (returned - begin) * 1000, (gone - begin) * 1000
+    return (returned - started_at) * 1000, (gone - started_at) * 1000

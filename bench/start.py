@@ -66,9 +66,9 @@ def time_create_start(peer: BenchDaemon, count: int = 1) -> float:
     """Return the milliseconds to create and start `count` containers concurrently on the default bridge, then remove them."""
     clients = [ApiClient(peer.socket) for _ in range(count)]
     with ThreadPoolExecutor(count) as threads:
-        begin = time.perf_counter()
+        started_at = time.perf_counter()
         ids = list(threads.map(_create_start, clients))
-        taken = time.perf_counter() - begin
+        taken = time.perf_counter() - started_at
     for id, client in zip(ids, clients, strict=True):
         client.delete(f"/containers/{id}?force=1")
         client.close()
@@ -82,8 +82,8 @@ def _create_start(client: ApiClient) -> str:
 
 
 def time_run_rm(client: list[str]) -> float:
-    begin = time.perf_counter()
+    started_at = time.perf_counter()
     subprocess.run(
         [*client, "run", "--rm", IMAGE, "true"], check=True, cwd=REPO, env=USER_ENV, stdout=subprocess.DEVNULL
     )
-    return (time.perf_counter() - begin) * 1000
+    return (time.perf_counter() - started_at) * 1000

@@ -49,9 +49,9 @@ def _measure_up(
 
 
 def _write_build_context(top: Path, number: int) -> str:
-    folder = top / f"s{number}"
-    folder.mkdir()
+    directory = top / f"s{number}"
+    directory.mkdir()
     for file in range(_FILES_PER_SERVICE):
-        (folder / f"{file}.txt").write_text(f"line of {number}, {file}\n" * 100)
-    (folder / "Dockerfile").write_text("FROM busybox\nWORKDIR /app\nCOPY 0.txt .\nRUN cp 0.txt made\nCOPY . .\n")
-    return folder.name
+        (directory / f"{file}.txt").write_text(f"line of {number}, {file}\n" * 100)
+    (directory / "Dockerfile").write_text("FROM busybox\nWORKDIR /app\nCOPY 0.txt .\nRUN cp 0.txt made\nCOPY . .\n")
+    return directory.name

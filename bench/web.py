@@ -54,13 +54,13 @@ backend shop
 
 def main() -> list[BenchResult]:
     with run_shoald() as (peer, daemon):
-        folder = daemon.folder / "bench"
-        folder.mkdir()
-        (folder / "large").write_bytes(b"x" * LARGE_BODY_SIZE)
-        (folder / "task.cfg").write_text(_TASK_CONFIG)
-        peer.client.post("/services/create", _service_spec(folder))
+        directory = daemon.folder / "bench"
+        directory.mkdir()
+        (directory / "large").write_bytes(b"x" * LARGE_BODY_SIZE)
+        (directory / "task.cfg").write_text(_TASK_CONFIG)
+        peer.client.post("/services/create", _service_spec(directory))
         poll_until(lambda: len(_task_addresses(peer)) == TASKS)
-        with _run_baseline_proxy(daemon, folder, _task_addresses(peer)):
+        with _run_baseline_proxy(daemon, directory, _task_addresses(peer)):
             for port in (SHOAL_PORT, BASELINE_PORT):
                 poll_until(lambda port=port: _is_serving(daemon, port))  # type: ignore[misc]
             return [
@@ -81,10 +81,10 @@ def _compare_rates(daemon: Daemon, name: str, *options: str, path: str = "") -> 
 def _request_rate(daemon: Daemon, port: int, path: str, *options: str) -> float:
     """Return the responses per second. Raises RuntimeError if any request fails."""
     command = daemon.inside("ab", "-q", *options, "-H", f"Host: {HOST}", f"https://127.0.0.1:{port}/{path}")
-    said = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-    rate = re.search(r"Requests per second: +([\d.]+)", said)
-    if not rate or "Non-2xx" in said or not re.search(r"Failed requests: +0\n", said):
-        raise RuntimeError(said)
+    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    rate = re.search(r"Requests per second: +([\d.]+)", output)
+    if not rate or "Non-2xx" in output or not re.search(r"Failed requests: +0\n", output):
+        raise RuntimeError(output)
     return float(rate[1])
 
 
@@ -95,13 +95,13 @@ def _is_serving(daemon: Daemon, port: int) -> bool:
 
 
 @contextmanager
-def _run_baseline_proxy(daemon: Daemon, folder: Path, addresses: list[str]) -> Iterator[None]:
-    (folder / "shop.pem").write_bytes(make_placeholder_certificate(HOST))
+def _run_baseline_proxy(daemon: Daemon, directory: Path, addresses: list[str]) -> Iterator[None]:
+    (directory / "shop.pem").write_bytes(make_placeholder_certificate(HOST))
     servers = (f"  server task{number} {address}:8000\n" for number, address in enumerate(addresses))
-    (folder / "proxy.cfg").write_text(_PROXY_CONFIG + "".join(servers))
+    (directory / "proxy.cfg").write_text(_PROXY_CONFIG + "".join(servers))
     command = daemon.inside("haproxy", "-f", "proxy.cfg")
     # Use a separate session, like Shoal's proxy, because the kernel shares CPU time among sessions.
-    with subprocess.Popen(command, cwd=folder, stderr=subprocess.DEVNULL, start_new_session=True) as proxy:
+    with subprocess.Popen(command, cwd=directory, stderr=subprocess.DEVNULL, start_new_session=True) as proxy:
         try:
             yield
         finally:
@@ -114,9 +114,9 @@ def _task_addresses(peer: BenchDaemon) -> list[str]:
     return [task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0] for task in running]
 
 
-def _service_spec(folder: Path) -> dict[str, Any]:
+def _service_spec(directory: Path) -> dict[str, Any]:
     """Return a service whose tasks run this machine's HAProxy through bind mounts."""
-    places = {"/usr": "/usr", "/lib": "/usr/lib", "/lib64": "/usr/lib64", "/bench": str(folder)}
+    places = {"/usr": "/usr", "/lib": "/usr/lib", "/lib64": "/usr/lib64", "/bench": str(directory)}
     mounts = [{"Type": "bind", "Target": to, "Source": at, "ReadOnly": True} for to, at in places.items()]
     command = ["/usr/sbin/haproxy", "-f", "/bench/task.cfg"]
     return {

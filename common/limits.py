@@ -68,9 +68,9 @@ def range_violation(number: int, allowed: range) -> str:
     return "" if number in allowed else f"{number} is out of range ({allowed[0]} to {allowed[-1]})"
 
 
-def check_limit(name: str, value: int, description: str, *, times: int = 1) -> None:
+def check_limit(name: str, value: int, description: str, *, multiplier: int = 1) -> None:
     """Raise InvalidArgument if `value` exceeds the limit `name` times `multiplier`. `description` starts the message."""
-    limit = getattr(_current, name) * times
+    limit = getattr(_current, name) * multiplier
     if value > limit:
         raise InvalidArgument(
             f"{description}, but the limit is {limit}: reduce it, or raise the limit with the daemon option "

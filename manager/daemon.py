@@ -64,7 +64,7 @@ async def run(settings: Settings, start: ManagerStart, updates: IdentityUpdates)
     set_log_node(identity.node_id)
     tls = Tls(identity) if identity.cluster_id else None
     assert identity.keys is not None, "a manager cannot run on a locked node"
-    vault = Vault(identity.keys.cluster, identity.keys.others)
+    vault = Vault(identity.keys.cluster, identity.keys.other_cluster_keys)
     async with asyncio.TaskGroup() as group:
         updater = group.create_task(_apply_identity_updates(tls, vault, updates), name="identity")
         await serve_across_migrations(
@@ -103,15 +103,17 @@ async def _serve(effective: Settings, settings: Settings, start: ManagerStart, t
         context = Context(store, dispatcher, vault, backend.group, identity.node_id, settings.cluster_pools)
         migration = MigrationEndpoints(store, settings, identity.node_id)
         driver = LoopDriver(
-            store, histograms.instrument_loops(all_loops(vault=vault, silence=dispatcher.heartbeat_age))
+            store, histograms.instrument_loops(all_loops(vault=vault, heartbeat_age=dispatcher.heartbeat_age))
         )
-        metrics = MetricsEndpoint(store, backend.group, dispatcher, driver, histograms, backend.numbers, backend.counts)
+        metrics = MetricsEndpoint(
+            store, backend.group, dispatcher, driver, histograms, backend.raft_stats, backend.transport_stats
+        )
         backup = ClusterBackupEndpoints(store, vault, settings, identity.node_id)
         group = await stack.enter_async_context(asyncio.TaskGroup())
         group.create_task(run_periodic_gc(), name="gc")
         group.create_task(store.wait_for_migration(), name="migration")
-        group.create_task(_sync_snapshot_policy(store, backend.pace), name="snapshot policy")
-        group.create_task(_compact_removed_kinds(store, backend.forget), name="log compaction")
+        group.create_task(_sync_snapshot_policy(store, backend.set_snapshot_policy), name="snapshot policy")
+        group.create_task(_compact_removed_kinds(store, backend.force_compaction), name="log compaction")
         group.create_task(dispatcher.run(), name="dispatcher")
         group.create_task(driver.run(), name="driver")
         group.create_task(
@@ -133,7 +135,7 @@ async def _serve(effective: Settings, settings: Settings, start: ManagerStart, t
             peer_app = create_peer_app(tls_routes, context, identity.cluster_id)
             peer_app.on_shutdown.append(dispatcher.stop)
             await stack.enter_async_context(serve_peers(peer_app, identity.listen, tls))
-            await backend.enter()
+            await backend.join()
         apis = (
             dispatcher,
             migration,
@@ -229,4 +231,4 @@ async def _apply_identity_updates(tls: Tls | None, vault: Vault, updates: Identi
         if tls is not None:
             tls.reload(identity)
         if identity.keys is not None:
-            vault.add_keys(identity.keys.cluster, *identity.keys.others)
+            vault.add_keys(identity.keys.cluster, *identity.keys.other_cluster_keys)

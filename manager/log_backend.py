@@ -36,11 +36,11 @@ class LogBackend(NamedTuple):
     log: Log
     group: ConsensusGroup
     routes: Sequence[web.RouteDef] = ()
-    enter: Callable[[], Awaitable[None]] = _skip_join
-    numbers: Callable[[], RaftStats] | None = None
-    counts: Callable[[], TransportStats] | None = None
-    pace: SetSnapshotPolicy = lambda every, older: None
-    forget: Callable[[], None] = lambda: None
+    join: Callable[[], Awaitable[None]] = _skip_join
+    raft_stats: Callable[[], RaftStats] | None = None
+    transport_stats: Callable[[], TransportStats] | None = None
+    set_snapshot_policy: SetSnapshotPolicy = lambda every, older: None
+    force_compaction: Callable[[], None] = lambda: None
 
 
 def open_log(settings: Settings, start: ManagerStart, tls: Tls | None) -> LogBackend:
@@ -54,7 +54,7 @@ def open_log(settings: Settings, start: ManagerStart, tls: Tls | None) -> LogBac
     from manager.store.etcd.factory import create_etcd_log
 
     log = create_etcd_log(settings, start.identity.node_id, start.identity.advertise)
-    return LogBackend(log, log, pace=log.set_snapshot_policy, forget=log.force_compaction)
+    return LogBackend(log, log, set_snapshot_policy=log.set_snapshot_policy, force_compaction=log.force_compaction)
 
 
 def log_keys(identity: Identity) -> Sequence[bytes]:
@@ -69,7 +69,13 @@ def _open_raft_log(directory: Path, start: ManagerStart, tls: Tls | None) -> Log
     keys = log_keys(identity)
     if tls is None:
         log = RaftLog(directory, identity.node_id, keys=keys)
-        return LogBackend(log, log, numbers=log.stats, pace=log.set_snapshot_policy, forget=log.force_compaction)
+        return LogBackend(
+            log,
+            log,
+            raft_stats=log.stats,
+            set_snapshot_policy=log.set_snapshot_policy,
+            force_compaction=log.force_compaction,
+        )
     from manager.store.raft.joining import become_member, join_route
     from manager.store.raft.peers import Peers
     from manager.store.raft.seeding import activate_staged_log

@@ -13,15 +13,15 @@ from aiohttp import web
 from common.api.metrics import CONTENT_TYPE, Histogram, MetricsPage
 from common.model import (
     Cluster,
+    ClusterCredentials,
     Config,
     Network,
     Node,
-    RegistryAccount,
     Secret,
     Service,
     Task,
     TaskState,
-    VolumeHome,
+    VolumePlacement,
     WebCertificate,
 )
 from common.model.kinds import kind_noun
@@ -48,7 +48,7 @@ ZERO_NODE_COUNTS = {"ready": 0, "down": 0}
 ZERO_MANAGER_COUNTS = {"reachable": 0, "unreachable": 0}
 COUNTED_KINDS: tuple[type[StoredObject], ...] = (Node, Service, Task, Network, Secret, Config)
 _TASK_GAUGES: tuple[tuple[str, str, Callable[[TaskCounts], int]], ...] = (
-    ("wanted", "Number of desired tasks", lambda counts: counts.wanted - counts.done),
+    ("wanted", "Number of desired tasks", lambda counts: counts.desired - counts.done),
     ("running", "Number of running tasks", lambda counts: counts.running),
     ("healthy", "Number of running tasks that are healthy or have no health check", lambda counts: counts.healthy),
 )
@@ -135,15 +135,15 @@ class MetricsEndpoint:
         )
         down = {node_name(node): 1.0 for node in view.all(Node) if node.status.state == "down"}
         page.gauges("node_down", "1 for each node that is down; absent for other nodes", "node", down)
-        expiries = {obj.spec.name: obj.until.timestamp() for obj in view.all(WebCertificate) if obj.chain}
+        expiries = {obj.spec.name: obj.not_after.timestamp() for obj in view.all(WebCertificate) if obj.chain}
         page.gauges(
             "web_certificate_not_after_seconds", "Expiry time of the web certificate, in Unix seconds", "name", expiries
         )
-        failing = {obj.spec.name: float(bool(obj.trouble)) for obj in view.all(RegistryAccount)}
+        failing = {obj.spec.name: float(bool(obj.error)) for obj in view.all(ClusterCredentials)}
         page.gauges("registry_account_failing", "Whether the registry credentials are failing", "registry", failing)
-        moving = any(cluster.rebalancing for cluster in view.all(Cluster))
+        moving = any(cluster.rebalancing_since for cluster in view.all(Cluster))
         page.gauge("rebalancing", "Whether a task rebalance is pending or in progress", moving)
-        replicated = {p.spec.name: p for p in view.all(VolumeHome) if p.spec.copies}
+        replicated = {p.spec.name: p for p in view.all(VolumePlacement) if p.spec.copies}
         missing = {name: float(p.spec.copies - _count_current_replicas(p)) for name, p in replicated.items()}
         page.gauges(
             "volume_copies_missing", "Number of volume replicas that are missing or out of date", "volume", missing
@@ -174,14 +174,14 @@ class MetricsEndpoint:
         )
 
 
-def _count_current_replicas(placement: VolumeHome) -> int:
-    return min(sum(has_current_replica(placement, id) for id in placement.copies), placement.spec.copies)
+def _count_current_replicas(placement: VolumePlacement) -> int:
+    return min(sum(has_current_replica(placement, id) for id in placement.replicas), placement.spec.copies)
 
 
-def _newest_replica_time(placement: VolumeHome) -> float:
+def _newest_replica_time(placement: VolumePlacement) -> float:
     """Return the Unix time of the newest up-to-date replica, or 0 if there is none."""
     return max(
-        (placement.states[id].taken.timestamp() for id in placement.copies if has_current_replica(placement, id)),
+        (placement.states[id].taken_at.timestamp() for id in placement.replicas if has_current_replica(placement, id)),
         default=0.0,
     )
 
@@ -193,13 +193,13 @@ def _add_raft_metrics(page: MetricsPage, stats: RaftStats) -> None:
         "applied_index": ("Index of the last Raft entry applied by this manager", stats.applied),
         "last_index": ("Index of the last entry in this manager's Raft log", stats.last),
         "snapshot_index": ("Index of the last entry in the Raft snapshot", stats.snapshot),
-        "proposals_waiting": ("Number of this manager's proposals waiting to be committed", stats.waiting),
+        "proposals_waiting": ("Number of this manager's proposals waiting to be committed", stats.pending_proposals),
         "log_bytes": ("Size of the write-ahead log on disk", stats.log_bytes),
         "snapshot_bytes": ("Size of the snapshots on disk", stats.snapshot_bytes),
     }
     for name, (help, value) in values.items():
         page.gauge(f"raft_{name}", help, value)
-    page.gauge("raft_leads", "Whether this manager is the Raft leader in the current term", stats.leads)
+    page.gauge("raft_leads", "Whether this manager is the Raft leader in the current term", stats.is_leader)
     page.gauge("raft_has_leader", "Whether this manager knows of a Raft leader", bool(stats.leader))
 
 
@@ -253,7 +253,7 @@ def _add_job_metrics(page: MetricsPage, scheduled: list[Service]) -> None:
 
 def _add_autoscale_metrics(page: MetricsPage, services: list[Service]) -> None:
     rules = {service.spec.name: service.spec.autoscale for service in services if service.spec.autoscale}
-    unknown = {service.spec.name: float(bool(service.scaling and service.scaling.trouble)) for service in services}
+    unknown = {service.spec.name: float(bool(service.scaling and service.scaling.error)) for service in services}
     page.gauges(
         "service_tasks_min",
         "Minimum number of tasks for autoscaling",

@@ -382,8 +382,8 @@ def _check_pool(text: str) -> None:
         )
 
 
-def _check_address(text: str, what: str) -> None:
+def _check_address(text: str, description: str) -> None:
     try:
         ipaddress.ip_address(text)
     except ValueError:
-        raise InvalidArgument(f"invalid {what} {text!r}: must be an IP address") from None
+        raise InvalidArgument(f"invalid {description} {text!r}: must be an IP address") from None

@@ -110,7 +110,7 @@ async def run(settings: Settings, membership: Membership) -> None:
             engine, lambda: membership.node_id, lease.wait_for_first_ack, lease_server.wait_until_promotable
         )
         backup_service = BackupService(engine, replicator, membership)
-        checker = NodeChecker(engine.settings, membership, more=backup_service.findings)
+        checker = NodeChecker(engine.settings, membership, extra_findings=backup_service.findings)
         audit_queue = create_audit_queue(settings.audit_log)
         audit = AuditLog(audit_queue, membership) if audit_queue else None
         peer_backup_routes = backups.backup_routes(PeerBackupHandler(backup_service.backups, engine))
@@ -125,7 +125,7 @@ async def run(settings: Settings, membership: Membership) -> None:
         )
         authenticate = ApiAuthenticator(users, tls).authenticate if tls else authenticate_local
         public = (
-            PublicEndpoints(users, page=settings.dashboard).dispatch
+            PublicEndpoints(users, dashboard_enabled=settings.dashboard).dispatch
             if settings.dashboard or settings.oidc_issuer
             else None
         )
@@ -141,13 +141,13 @@ async def run(settings: Settings, membership: Membership) -> None:
             session = ManagerSession(
                 engine,
                 membership,
-                measures=session_metrics,
+                metrics=session_metrics,
                 sharing=engine.sharing,
-                hold=engine.registry.set_desired,
-                leaving=VolumeRemover(engine.volumes),
+                set_registry_holds=engine.registry.set_desired,
+                volume_remover=VolumeRemover(engine.volumes),
                 checkup=checker.run_checks,
                 usage=UsageReporter(engine),
-                plans=backup_service.set_desired,
+                set_backup_plans=backup_service.set_desired,
                 lease=lease,
                 volumes=TaskVolumes(engine, replicator, lambda: membership.node_id, backup_service.states),
             )
@@ -184,7 +184,7 @@ async def _open_engine(settings: Settings, manager: ManagerApi, membership: Memb
         sharing=(sharing := BlobSharing(settings, store.components, membership)),
         registry=Registry(settings, store.components, managers, sharing),
         builder=LocalBuilder(settings, events, runtime, store, net, lambda: engine.distribution),
-        distribute=lambda: _create_distribution(engine),
+        create_distribution=lambda: _create_distribution(engine),
     )
     engine.builder.load()
     lifecycles = (

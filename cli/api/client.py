@@ -63,7 +63,7 @@ class Client:
         *,
         query: dict[str, Any] | None = None,
         body: Body = None,
-        kind: str = "",
+        content_type: str = "",
         headers: Mapping[str, str] | None = None,
     ) -> Response:
         """Send a request and return the unread response, which the caller must close. An iterable body uses chunked encoding."""
@@ -71,7 +71,7 @@ class Client:
         try:
             header_lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
             connection.send(
-                self._encode_head(method, path, query or {}, body, kind, header_lines + "Connection: close\r\n")
+                self._encode_head(method, path, query or {}, body, content_type, header_lines + "Connection: close\r\n")
             )
             send_error = _send_body(connection, body)
             response = Response(connection, method)
@@ -105,7 +105,7 @@ class Client:
     ) -> Any:
         data = None if body is None else encode(body)
         content_type = "application/json" if data else ""
-        with self.stream(method, path, query=query, body=data, kind=content_type, headers=headers) as response:
+        with self.stream(method, path, query=query, body=data, content_type=content_type, headers=headers) as response:
             return response.json()
 
     def _encode_head(

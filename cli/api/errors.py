@@ -32,11 +32,11 @@ class ApiError(CliError):
     `reason` is the daemon's message, `status` the HTTP status, and `response_body` the decoded body if it is JSON.
     """
 
-    def __init__(self, status: int, reason: str, exit_code: int = 1, answer: object = None) -> None:
+    def __init__(self, status: int, reason: str, exit_code: int = 1, response_body: object = None) -> None:
         super().__init__(f"Error response from daemon: {reason}", exit_code)
         self.status = status
         self.reason = reason
-        self.response_body = answer
+        self.response_body = response_body
 
 
 class ConnectError(CliError):

@@ -71,7 +71,7 @@ class Response:
         data = self.read()
         try:
             body = decode(data)
-            return ApiError(self.status, str(body["message"]), answer=body)
+            return ApiError(self.status, str(body["message"]), response_body=body)
         except (ValueError, KeyError, TypeError):
             return ApiError(self.status, data.decode(errors="replace").strip() or f"{self.status} {self.reason}")
 

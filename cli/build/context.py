@@ -39,7 +39,7 @@ class BuildContext(NamedTuple):
 
     body: Iterator[bytes]
     dockerfile: str
-    folder: ContextDirectory | None = None
+    directory: ContextDirectory | None = None
 
 
 def open_context(
@@ -143,9 +143,9 @@ def _clone(source: GitSource, target: Path) -> Path:
     """Clone a repository and return the context directory. Falls back to a full fetch if a shallow one fails."""
     try:
         failure, refs = _run_git(ls_remote_command(source, target))
-        if not failure and _run_git_commands(fetch_commands(source, target, refs, whole=False)):
+        if not failure and _run_git_commands(fetch_commands(source, target, refs, full_history=False)):
             _empty_directory(target)
-            failure = _run_git_commands(fetch_commands(source, target, refs, whole=True))
+            failure = _run_git_commands(fetch_commands(source, target, refs, full_history=True))
         if failure:
             raise CliError(f"unable to prepare context: fetching {source.url} failed: {failure}")
         check_commit(source, target)

@@ -76,7 +76,7 @@ class ContextDirectory:
                 yield _tar_directory_entry(prefix)
             for path, name in self.walk():
                 try:
-                    yield from tar_member(archive, path, prefix + name, owner=False)
+                    yield from tar_member(archive, path, prefix + name, keep_owner=False)
                 except OSError as error:
                     raise CliError(f"cannot read {path}: {error.strerror or error}") from None
 

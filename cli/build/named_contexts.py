@@ -21,8 +21,8 @@ IMAGE_CONTEXT_PREFIX = "docker-image://"
 class NamedContexts(NamedTuple):
     """Holds a build's additional contexts: the location sent to the daemon by name, and local directories by archive path."""
 
-    told: dict[str, str]
-    folders: dict[str, ContextDirectory]
+    locations: dict[str, str]
+    directories: dict[str, ContextDirectory]
 
 
 def parse_named_context(text: str) -> tuple[str, str]:

@@ -26,9 +26,9 @@ _MAX_SECRET_SIZE = 500 * 1024  # bytes, same limit as BuildKit
 class BuildSources(NamedTuple):
     """Holds the inputs of a build. `location` is the main context as the user gave it, `contexts` the additional ones by name."""
 
-    place: str
+    location: str
     dockerfile: str = ""
-    text: bytes | None = None
+    inline_dockerfile: bytes | None = None
     secrets: Sequence[tuple[str, bytes]] = ()
     contexts: Mapping[str, str] = {}
     agents: Sequence[SshAgent] = ()
@@ -54,19 +54,21 @@ def stream_build(
     }
     with ExitStack() as stack:
         named = open_named_contexts(sources.contexts, stack)
-        context = open_context(sources.place, sources.dockerfile, stack, sources.text, named.folders)
+        context = open_context(
+            sources.location, sources.dockerfile, stack, sources.inline_dockerfile, named.directories
+        )
         query = {**query, "dockerfile": context.dockerfile}
-        if named.told:
-            query["contexts"] = json.dumps(named.told)
+        if named.locations:
+            query["contexts"] = json.dumps(named.locations)
         if sources.agents:
             query |= {"buildid": os.urandom(16).hex(), "ssh": [id for id, _ in sources.agents]}
             stack.enter_context(forward_ssh_agents(client, query["buildid"], sources.agents))
-        listing = IncrementalContext(context.folder) if context.folder and not compress else None
+        listing = IncrementalContext(context.directory) if context.directory and not compress else None
         response = listing.start_build(client, query, headers) if listing and listing.is_large else None
         if response is None:
             body = _gzip_chunks(context.body) if compress else context.body
             response = client.stream(
-                "POST", "/build", query=query, body=body, kind="application/x-tar", headers=headers
+                "POST", "/build", query=query, body=body, content_type="application/x-tar", headers=headers
             )
         yield stack.enter_context(response).iter_json()
 

@@ -51,7 +51,10 @@ def login(session: Session, username: str, password: str, password_stdin: bool, 
     server = server or DOCKER_HUB_SERVER
     store = CredentialStore()
     username, password = prompt_credentials(
-        username, password, password_stdin=password_stdin, usual=lambda: store.get(server).get("username", "")
+        username,
+        password,
+        password_stdin=password_stdin,
+        default_username=lambda: store.get(server).get("username", ""),
     )
     auth = {"username": username, "password": password, "serveraddress": server}
     response = session.client.post("/auth", auth) or {}
@@ -77,13 +80,13 @@ def logout(server: str) -> None:
 
 
 def prompt_credentials(
-    username: str, password: str = "", *, password_stdin: bool, usual: Callable[[], str] = str
+    username: str, password: str = "", *, password_stdin: bool, default_username: Callable[[], str] = str
 ) -> tuple[str, str]:
     """Return (username, password), prompting for missing values."""
     if password_stdin and not username:
         raise grammar.UsageError("must provide --username with --password-stdin")
     if not username:
-        username = _prompt_username("Username: ") or usual()
+        username = _prompt_username("Username: ") or default_username()
     if password_stdin:
         password = read_stdin_text().rstrip("\n")
     return username, password or _prompt_password()

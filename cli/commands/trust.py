@@ -58,9 +58,9 @@ def trust(session: Session, remove: bool, show: bool, form: str) -> None:
         )
     results = [store.remove() if remove else store.add(pem) for store in stores]
     print_list(results, COLUMNS, [*COLUMNS], form=form)
-    if not form and any(result.done in (ADDED, REMOVED) for result in results):
+    if not form and any(result.status in (ADDED, REMOVED) for result in results):
         grammar.echo("Restart any open browsers for the change to take effect.", err=True)
-    if any(result.trouble for result in results):
+    if any(result.error for result in results):
         raise SilentExit(1)
 
 

@@ -69,7 +69,7 @@ def find_project(options: ProjectOptions, shell: Mapping[str, str] = os.environ)
     if options.name:
         env["COMPOSE_PROJECT_NAME"] = options.name
     with reporting_compose_errors(EXIT_INVALID_COMPOSE):
-        compose = print_compose_warnings(load_compose(paths, env, as_project=True))
+        compose = print_compose_warnings(load_compose(paths, env, compose_mode=True))
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
         profiles = [
             ",".join(options.profiles) or env.get("COMPOSE_PROFILES", ""),
@@ -138,7 +138,7 @@ def _read_dotenv(directory: str, shell: Mapping[str, str], unset: UnsetCallback 
     if as_bool(shell.get("COMPOSE_DISABLE_ENV_FILE"), "COMPOSE_DISABLE_ENV_FILE"):
         return {}
     path = os.path.join(directory, ".env")
-    return read_dotenv(path, shell, unset=unset) if os.path.isfile(path) else {}
+    return read_dotenv(path, shell, on_unset=unset) if os.path.isfile(path) else {}
 
 
 def stack_name(name: str, source: str) -> str:

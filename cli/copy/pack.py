@@ -34,7 +34,7 @@ def _walk(source: str, name: str) -> Iterator[tuple[str, str]]:
             yield from _walk(os.path.join(source, child), f"{name}/{child}")
 
 
-def tar_member(archive: tarfile.TarFile, path: str, name: str, *, owner: bool = True) -> Iterator[bytes]:
+def tar_member(archive: tarfile.TarFile, path: str, name: str, *, keep_owner: bool = True) -> Iterator[bytes]:
     """Yield the tar entry of one file, or nothing for a socket. `archive` tracks hard links. Raises OSError.
     Without `keep_owner`, the entry belongs to root and its mtime is truncated to seconds, as in Docker's client. The local user should
     own nothing in an image, and a fractional mtime would cost an extra header per file.
@@ -42,7 +42,7 @@ def tar_member(archive: tarfile.TarFile, path: str, name: str, *, owner: bool = 
     if stat.S_ISSOCK(os.lstat(path).st_mode):
         return
     info = archive.gettarinfo(path, name)
-    if not owner:
+    if not keep_owner:
         info.uid, info.gid, info.uname, info.gname = 0, 0, "", ""
         info.mtime = int(info.mtime)
     yield from _entry_chunks(path, info)

@@ -28,13 +28,13 @@ class PathKind(NamedTuple):
     """Records whether a path exists and whether it is a directory."""
 
     exists: bool
-    folder: bool = False
+    is_dir: bool = False
 
 
 class CopyDestination(NamedTuple):
     """Names the directory and file name to copy to. An empty name puts the source's contents directly in the directory."""
 
-    folder: str
+    directory: str
     name: str
 
 
@@ -54,7 +54,7 @@ def is_contents_only(path: str) -> bool:
 def resolve_destination(source: str, is_dir: bool, target: str, kind: PathKind) -> CopyDestination:
     """Apply the rules in the module docstring. Raises CliError if they forbid the copy."""
     clean = os.path.normpath(target)
-    if kind.exists and kind.folder:
+    if kind.exists and kind.is_dir:
         return CopyDestination(clean, "" if is_dir and is_contents_only(source) else base_name(source))
     if kind.exists and is_dir:
         raise CliError(f"cannot overwrite file {target} with a directory")

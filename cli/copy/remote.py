@@ -55,7 +55,7 @@ def resolve_container_target(client: Client, target: CopyPath) -> tuple[CopyPath
                 raise
             return target, PathKind(exists=False)
         if not stat.mode & _MODE_SYMLINK:
-            return target, PathKind(exists=True, folder=stat.is_dir)
+            return target, PathKind(exists=True, is_dir=stat.is_dir)
         target = _resolve_link(target, stat.link)
     raise CliError(f"too many levels of symbolic links: {target.path}")
 
@@ -80,5 +80,5 @@ def download_archive(client: Client, source: CopyPath, *, sparse: bool = False) 
 def upload_archive(client: Client, container: str, directory: str, archive: Iterable[bytes], *, owners: bool) -> None:
     query: dict[str, Any] = {"path": directory, "noOverwriteDirNonDir": True, "copyUIDGID": owners or None}
     path = object_path("containers", container, "archive")
-    with client.stream("PUT", path, query=query, body=archive, kind="application/x-tar") as response:
+    with client.stream("PUT", path, query=query, body=archive, content_type="application/x-tar") as response:
         response.read()

@@ -44,21 +44,21 @@ class ChunkReader(io.RawIOBase):
 
 def extract_tar(chunks: Iterator[bytes], dest: CopyDestination, *, owners: bool = False) -> None:
     """Extract an archive, renaming its root to the destination's name. `owners` preserves user and group IDs."""
-    if not os.path.isdir(dest.folder):
-        raise CliError(f"directory {dest.folder} does not exist")
+    if not os.path.isdir(dest.directory):
+        raise CliError(f"directory {dest.directory} does not exist")
     try:
         with tarfile.open(fileobj=ChunkReader(chunks), mode="r|") as archive:
             _TarExtractor(archive, dest, owners).run()
     except tarfile.TarError as error:
         raise CliError(f"invalid archive from the container: {error}") from None
     except OSError as error:
-        raise CliError(f"cannot write {error.filename or dest.folder}: {error.strerror or error}") from None
+        raise CliError(f"cannot write {error.filename or dest.directory}: {error.strerror or error}") from None
 
 
 class _TarExtractor:
     def __init__(self, archive: tarfile.TarFile, landing: CopyDestination, owners: bool) -> None:
         self._archive = archive
-        self._root = os.path.realpath(landing.folder)
+        self._root = os.path.realpath(landing.directory)
         self._name = landing.name
         self._preserve_owners = owners
         self._directories: list[tarfile.TarInfo] = []

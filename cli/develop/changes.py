@@ -21,7 +21,7 @@ class PendingSync(NamedTuple):
     restart: bool
     commands: list[dict[str, Any]]
     until: int
-    tops: frozenset[str]
+    roots: frozenset[str]
 
 
 class ChangeLog:
@@ -43,7 +43,7 @@ class ChangeLog:
         """Drop the changes up to `until` that a newly built image contains. Files with `initial_sync` are reset to 0 instead."""
         sequences = {}
         for (rule, path), sequence in self._sequence_by_file.items():
-            if sequence > until or not self._rules[rule].built:
+            if sequence > until or not self._rules[rule].in_build_context:
                 sequences[rule, path] = sequence
             elif self._rules[rule].trigger.initial_sync:
                 sequences[rule, path] = 0
@@ -61,5 +61,5 @@ class ChangeLog:
                 restart = restart or (rule.action == SYNC_RESTART and change > 0)
                 if rule.trigger.command and change > 0:
                     commands[index] = rule.trigger.command
-        tops = frozenset(rule.top for rule in self._rules)
-        return PendingSync(files, restart, [commands[index] for index in sorted(commands)], self.last_sequence, tops)
+        roots = frozenset(rule.root for rule in self._rules)
+        return PendingSync(files, restart, [commands[index] for index in sorted(commands)], self.last_sequence, roots)

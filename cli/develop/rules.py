@@ -28,9 +28,9 @@ class Rule(NamedTuple):
 
     service: str
     trigger: WatchRule
-    top: str
+    root: str
     files: FileFilter
-    built: bool
+    in_build_context: bool
 
     @property
     def action(self) -> str:
@@ -39,9 +39,9 @@ class Rule(NamedTuple):
     def container_path(self, path: str) -> str:
         """Map a local path to its path in the container, without the leading slash."""
         target = self.trigger.target
-        if path == self.top and target.endswith("/"):
+        if path == self.root and target.endswith("/"):
             target += os.path.basename(path)
-        return os.path.normpath(f"/{target}/{path[len(self.top) :]}").strip("/")
+        return os.path.normpath(f"/{target}/{path[len(self.root) :]}").strip("/")
 
 
 def load_watch_rules(project: Project, *, builds: bool = True) -> list[Rule]:
@@ -73,7 +73,7 @@ def _resolve_trigger(
     ):
         grammar.echo(f"Ignoring {trigger.where}: {trigger.path} is already bind-mounted into the container", err=True)
         return
-    context = os.path.realpath(build.sources.place) if build and os.path.isdir(build.sources.place) else ""
+    context = os.path.realpath(build.sources.location) if build and os.path.isdir(build.sources.location) else ""
     dockerfile = build.sources.dockerfile if build else ""
     excluded = [PathPatterns(root, "\n".join(trigger.ignore))]
     if context:
@@ -150,16 +150,16 @@ class FileFilter:
         self._excluded_paths = frozenset(never)
 
     def is_watched(self, path: str) -> bool:
-        return self.should_scan(path, folder=False) and self.is_included(path)
+        return self.should_scan(path, is_dir=False) and self.is_included(path)
 
     def is_included(self, path: str) -> bool:
         return self._include_patterns is None or self._include_patterns.matches(path)
 
-    def should_scan(self, path: str, *, folder: bool) -> bool:
+    def should_scan(self, path: str, *, is_dir: bool) -> bool:
         """Return whether a file passes the exclusions, or whether a directory may contain files that do."""
         if path in self._excluded_paths or _TEMPORARY_FILE_PATTERN.fullmatch(path.rpartition("/")[2]):
             return False
         return not any(
-            patterns.matches(path) and not (folder and patterns.may_reinclude_below(path))
+            patterns.matches(path) and not (is_dir and patterns.may_reinclude_below(path))
             for patterns in self._exclude_patterns
         )

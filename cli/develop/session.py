@@ -51,7 +51,7 @@ class WatchSession:
         self._client, self._project, self._hide_progress = client, project, quiet
         self._rules = load_watch_rules(project, builds=builds)
         self._watcher = DirectoryWatcher(_print_status)
-        self._trees = [FileTree(rule.top, rule.files, self._watcher.watch) for rule in self._rules]
+        self._trees = [FileTree(rule.root, rule.files, self._watcher.watch) for rule in self._rules]
         self._change_logs = {rule.service: ChangeLog(self._rules) for rule in self._rules}
         self._names = NameResolver(client)
         self._syncers: dict[str, ContainerSyncer] = {}  # by container ID
@@ -64,7 +64,7 @@ class WatchSession:
         for index, (rule, tree) in enumerate(zip(self._rules, self._trees, strict=True)):
             if rule.trigger.syncs and rule.trigger.initial_sync:
                 self._change_logs[rule.service].add_initial_files(index, tree.all_paths())
-            if not os.path.exists(rule.top):
+            if not os.path.exists(rule.root):
                 _print_status(f"{rule.trigger.where}.path: {rule.trigger.path} does not exist yet")
 
     def __enter__(self) -> WatchSession:
@@ -163,7 +163,7 @@ class WatchSession:
         targets = [
             target
             for target in find_sync_targets(self._project.name, tasks)
-            if target.place.service in self._change_logs
+            if target.location.service in self._change_logs
         ]
         self._syncers = {target.container: self._get_syncer(target) for target in targets}
         self._report_if_changed("", "")
@@ -180,10 +180,10 @@ class WatchSession:
         syncer = self._syncers.get(target.container)
         if syncer is None:
             synced, started = (
-                self._inherited_sequences.pop(target.place, NEVER_SYNCED),
-                self._change_logs[target.place.service].last_sequence,
+                self._inherited_sequences.pop(target.location, NEVER_SYNCED),
+                self._change_logs[target.location.service].last_sequence,
             )
-            service, slot, node = target.place
+            service, slot, node = target.location
             name = f"{service}.{self._names.node_name(node) if slot == node else slot}"
             return ContainerSyncer(self._client, target, name, synced, started, _print_status)
         syncer.target = target
@@ -192,7 +192,7 @@ class WatchSession:
     def _restart_exited_services(self) -> None:
         """Restart services whose tasks have exited. These start together, so wait until all of them are synced."""
         for id, name in {
-            (syncer.target.service, syncer.target.place.service)
+            (syncer.target.service, syncer.target.location.service)
             for syncer in self._syncers.values()
             if syncer.needs_restart
         }:
@@ -204,9 +204,9 @@ class WatchSession:
             ):
                 continue
             # unless the user stopped the service
-            if any(health.wanted for _, health in fetch_service_health(self._client, id=[id])):
+            if any(health.desired for _, health in fetch_service_health(self._client, id=[id])):
                 self._inherited_sequences |= {
-                    syncer.target.place: syncer.synced_sequence for syncer in exited if not syncer.error
+                    syncer.target.location: syncer.synced_sequence for syncer in exited if not syncer.error
                 }
                 self._client.post(f"/shoal/v1/cluster{object_path('services', id, 'start')}")
                 _print_status(f"{name}: restarting")
@@ -220,7 +220,7 @@ class WatchSession:
 
     def _start_syncs(self) -> None:
         for syncer in self._syncers.values():
-            changes = self._change_logs[syncer.target.place.service]
+            changes = self._change_logs[syncer.target.location.service]
             if syncer.synced_sequence < changes.last_sequence and syncer.can_sync:
                 syncer.start_sync(changes.pending_since(syncer.synced_sequence, syncer.start_sequence))
 

@@ -73,7 +73,7 @@ class ContainerSyncer:
 
     def _apply_changes(self, pending: PendingSync) -> None:
         try:
-            self._sync_files(pending.files, pending.tops)
+            self._sync_files(pending.files, pending.roots)
             actions = [f"{len(pending.files)} file{'s' * (len(pending.files) != 1)} synced"] if pending.files else []
             if self.synced_sequence == NEVER_SYNCED and pending.files:
                 self._first_synced_at = time.monotonic()
@@ -113,7 +113,9 @@ class ContainerSyncer:
             self._report(f"{self._name}: failed to remove deleted files from the container: {error.reason}")
         if uploads:
             query = {"path": "/", "copyUIDGID": True, "keepLinks": True}
-            self._client.stream("PUT", path, query=query, body=_pack_files(uploads), kind="application/x-tar").close()
+            self._client.stream(
+                "PUT", path, query=query, body=_pack_files(uploads), content_type="application/x-tar"
+            ).close()
 
     def _fetch_container_state(self) -> str:
         return str(self._client.get(object_path("containers", self._id, "json"))["State"]["Status"])
@@ -186,7 +188,7 @@ def _pack_files(files: Mapping[str, str]) -> Iterator[bytes]:
     with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
         for target, path in files.items():
             try:
-                yield from tar_member(archive, path, target, owner=False)
+                yield from tar_member(archive, path, target, keep_owner=False)
             except FileNotFoundError:
                 continue  # the next scan reports the deletion
             except OSError as error:

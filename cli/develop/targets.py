@@ -27,7 +27,7 @@ class TaskLocation(NamedTuple):
 class SyncTarget(NamedTuple):
     """Identifies a container to sync. `service` is the service ID and `state` the task's state."""
 
-    place: TaskLocation
+    location: TaskLocation
     service: str
     container: str
     state: str

@@ -41,7 +41,7 @@ def start_and_wait(client: Client, services: Iterable[Service]) -> None:
             if health.is_healthy:
                 break
             if health.state != "changing":
-                raise CliError(f"service {service['Spec']['Name']} was started but is not running: {health.why}")
+                raise CliError(f"service {service['Spec']['Name']} was started but is not running: {health.reason}")
             time.sleep(POLL_INTERVAL)
 
 

@@ -53,11 +53,11 @@ class ContainerAttachment:
             detachKeys=self._streams.keys or None,
         )
 
-    def run(self, *, removed: bool = False, proxy: bool = True) -> int:
+    def run(self, *, auto_remove: bool = False, proxy: bool = True) -> int:
         """Attach, start the container and return its exit code, or 0 on detach. With `auto_remove`, also wait for its removal."""
         with (
             self.connect() as connection,
-            self.register_wait("removed" if removed else "next-exit") as wait,
+            self.register_wait("removed" if auto_remove else "next-exit") as wait,
             SignalForwarder(self._send_signal, proxy and not self._streams.tty),
         ):
             start_container_by_id(self._client, self._id)

@@ -23,10 +23,10 @@ class ServiceHealth(NamedTuple):
     """
 
     state: str
-    why: str
-    wanted: int
+    reason: str
+    desired: int
     ready: int
-    done: int
+    completed: int
     running: int = 1
     started: bool = True
 
@@ -36,7 +36,7 @@ class ServiceHealth(NamedTuple):
 
     @property
     def is_complete(self) -> bool:
-        return self.is_healthy and self.done == self.wanted
+        return self.is_healthy and self.completed == self.desired
 
     @property
     def has_ended(self) -> bool:
@@ -46,12 +46,12 @@ class ServiceHealth(NamedTuple):
     @property
     def failure(self) -> str:
         """The reason for the failure, or "" while the service may still converge."""
-        return self.why if self.state in ("failing", "failed") else ""
+        return self.reason if self.state in ("failing", "failed") else ""
 
     @property
     def summary(self) -> str:
-        word = "complete" if self.done and self.done == self.ready else "running"
-        return f"{self.ready}/{self.wanted} {word}" + (f": {self.why}" if self.why else "")
+        word = "complete" if self.completed and self.completed == self.ready else "running"
+        return f"{self.ready}/{self.desired} {word}" + (f": {self.reason}" if self.reason else "")
 
 
 def fetch_service_health(client: Client, **filters: list[str]) -> list[tuple[Service, ServiceHealth]]:

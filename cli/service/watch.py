@@ -50,7 +50,7 @@ class ConvergenceWatcher:
             raise CliError(f"service {service['Spec']['Name']}: {health.failure}")
         if update.get("State") == "rollback_completed" and not self._rollback:
             raise CliError(f"service {service['Spec']['Name']}: {summarize_update_failure(update['Message'])}")
-        if (next_run := format_next_run(service)) and not health.wanted:
+        if (next_run := format_next_run(service)) and not health.desired:
             self._area.update([f"next run: {next_run}"])
             return True
         self._healthy_since = min(self._healthy_since, time.monotonic()) if health.is_healthy else math.inf
@@ -65,11 +65,11 @@ class ConvergenceWatcher:
             note = (
                 f"verify: Waiting {math.ceil(remaining)} seconds to verify that tasks are stable..."
                 if health.is_healthy
-                else health.why
+                else health.reason
             )
-        lines = [f"overall progress: {health.ready} out of {health.wanted} tasks"]
-        if self._area.live and health.wanted <= MAX_PROGRESS_BARS:
-            lines += format_task_bars(current_tasks(self._client, self._id), health.wanted)
+        lines = [f"overall progress: {health.ready} out of {health.desired} tasks"]
+        if self._area.live and health.desired <= MAX_PROGRESS_BARS:
+            lines += format_task_bars(current_tasks(self._client, self._id), health.desired)
         self._area.update([*lines, note] if note else lines)
         return remaining <= 0
 

@@ -95,9 +95,9 @@ class StatusLines(StatusArea):
         self._name_width = max(map(len, self._statuses), default=0)
         self._use_color = should_use_color(sys.stderr)
 
-    def set_status(self, name: str, text: str, color: str = "", *, passing: bool = False) -> None:
+    def set_status(self, name: str, text: str, color: str = "", *, transient: bool = False) -> None:
         """Set the status for a name. A `transient` status is shown only on a terminal."""
-        if self.live or not passing:
+        if self.live or not transient:
             self._statuses[name] = escape_controls(text.replace("\n", " ")), color if self._use_color else ""
             self.update(
                 f"{name:<{self._name_width}}  {colorize(*status)}"

@@ -13,34 +13,35 @@ if TYPE_CHECKING:
 
 COLUMN_GAP = "   "
 MIN_COLUMN_WIDTH = 10
-MIN_SPARE_WIDTH = 6  # for columns that are truncated first
+MIN_SHRUNK_WIDTH = 6  # for columns that are truncated first
 _STATE_HEADERS = ("STATUS", "STATE", "CURRENT STATE", "AVAILABILITY", "MANAGER STATUS")
 
 
 def render_table(
-    rows: Sequence[Sequence[str]], width: int | None = None, colour: bool = False, spare: Collection[str] = ()
+    rows: Sequence[Sequence[str]], width: int | None = None, use_color: bool = False, shrink_first: Collection[str] = ()
 ) -> list[str]:
     """Return the lines of a table whose first row is the header, truncated to `width` starting with the `shrink_first` columns."""
     widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
     if width is not None:
         headers = [len(title) for title in rows[0]]
         minimums = [
-            min(MIN_SPARE_WIDTH, size) if title in spare else size for title, size in zip(rows[0], widths, strict=True)
+            min(MIN_SHRUNK_WIDTH, size) if title in shrink_first else size
+            for title, size in zip(rows[0], widths, strict=True)
         ]
         widths = _shrink_widths(widths, width, minimums)
         widths = _shrink_widths(
             widths, width, [min(size, max(h, MIN_COLUMN_WIDTH)) for h, size in zip(headers, widths, strict=True)]
         )
-    colored = [colour and title in _STATE_HEADERS for title in rows[0]]
+    colored = [use_color and title in _STATE_HEADERS for title in rows[0]]
     return [_format_row(row, widths, colored if index else [False] * len(row)) for index, row in enumerate(rows)]
 
 
 def print_table(
-    rows: Sequence[Sequence[str]], *, trunc: bool = True, spare: Collection[str] = (), below: Sequence[str] = ()
+    rows: Sequence[Sequence[str]], *, trunc: bool = True, shrink_first: Collection[str] = (), below: Sequence[str] = ()
 ) -> None:
     """Print a table, truncated to the terminal's width if `trunc`. `below` holds an optional extra line for each row."""
     width = terminal_size().columns if trunc and sys.stdout.isatty() else None
-    for index, line in enumerate(render_table(rows, width, should_use_color(), spare)):
+    for index, line in enumerate(render_table(rows, width, should_use_color(), shrink_first)):
         print(line)
         if below and below[index]:
             print(f"    {below[index]}")

@@ -100,7 +100,7 @@ def _print_task_table(tasks: Sequence[Task], columns: Columns, canary: Collectio
         columns["Version"] = ("VERSION", lambda t: "new" if t["ID"] in canary else "")
         visible = [*visible, "Version"]
     rows = [[escape_controls(columns[name][1](task)) for name in visible] for task in tasks]
-    table.print_table([[columns[name][0] for name in visible], *rows], spare=("ID", "IMAGE"), below=below)
+    table.print_table([[columns[name][0] for name in visible], *rows], shrink_first=("ID", "IMAGE"), below=below)
 
 
 def _display_names(tasks: Sequence[Task], names: NameResolver) -> dict[str, str]:

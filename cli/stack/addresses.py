@@ -25,7 +25,9 @@ _LOCALHOST_URL = re.compile(r"https?://([^/]*\.)?localhost(/|$)")  # resolves to
 Service = dict[str, Any]
 
 
-def print_service_addresses(node: DeployNode, stack: str, names: Collection[str], *, every: bool = False) -> None:
+def print_service_addresses(
+    node: DeployNode, stack: str, names: Collection[str], *, include_empty: bool = False
+) -> None:
     """Print each named service's addresses to stderr. Services without any are skipped, unless `include_empty`."""
     services = _wait_for_ports(node.client, stack)
     by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
@@ -33,7 +35,7 @@ def print_service_addresses(node: DeployNode, stack: str, names: Collection[str]
         _wait_for_routes(node.client)
     width = max(map(len, by_name), default=0)
     for name, addresses in by_name.items():
-        if addresses or every:
+        if addresses or include_empty:
             grammar.echo(f"{name:<{width}}  {'  '.join(addresses)}".rstrip(), err=True)
 
 

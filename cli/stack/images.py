@@ -180,7 +180,7 @@ def _push_image(client: Client, image: str, service: str, lines: StatusLines) ->
                 parts[str(message.get("id"))] = detail
             done, total = (sum(part.get(key) or 0 for part in parts.values()) for key in ("current", "total"))
             lines.set_status(
-                service, f"pushing {format_progress_bar(done, total)}" if total else "pushing", "yellow", passing=True
+                service, f"pushing {format_progress_bar(done, total)}" if total else "pushing", "yellow", transient=True
             )
     return image, digest
 
@@ -210,7 +210,7 @@ class _OneLineBuildDisplay(BuildDisplay):
         lines.set_status(service, "building", "yellow")
 
     def on_step_start(self, step: StepProgress) -> None:
-        self._lines.set_status(self._service, f"building {step.name}", "yellow", passing=True)
+        self._lines.set_status(self._service, f"building {step.name}", "yellow", transient=True)
 
     def on_step_end(self, step: StepProgress, failure: str) -> None:
         if failure:

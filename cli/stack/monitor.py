@@ -22,7 +22,7 @@ STATUS_REPORT_INTERVAL = 10.0  # seconds between reports of how long a service h
 class DeploymentMonitor:
     """Monitors the services in a deployment plan. New tasks are monitored for at most `max_monitor_period` seconds once up."""
 
-    def __init__(self, client: Client, plan: dict[str, Any], calm: float = math.inf) -> None:
+    def __init__(self, client: Client, plan: dict[str, Any], max_monitor_period: float = math.inf) -> None:
         steps = {step["Name"]: step for step in plan["Steps"] if step["Kind"] == "service"}
         self._client = client
         self._stack = plan["Name"]
@@ -31,7 +31,7 @@ class DeploymentMonitor:
         self._services_with_new_tasks = self._changed_services | {
             name for name, step in steps.items() if step.get("Restarts")
         }
-        self._max_monitor_period = calm
+        self._max_monitor_period = max_monitor_period
         self._healthy_since: dict[str, float] = {}  # when all tasks of each service became healthy
         # each pending service's status, and when it was first seen
         self._last_status: dict[str, tuple[str, float]] = {}
@@ -58,7 +58,7 @@ class DeploymentMonitor:
         since = self._healthy_since.setdefault(service["Spec"]["Name"], time.monotonic())
         return time.monotonic() - since >= min(monitor_period(service, health), self._max_monitor_period)
 
-    def wait_until_converged(self, lines: StatusLines, *, limit: float = 0, strict: bool = False) -> bool:
+    def wait_until_converged(self, lines: StatusLines, *, timeout: float = 0, strict: bool = False) -> bool:
         """Wait until all services converge, one fails, or `timeout` seconds pass. Return whether they converged.
         With `strict`, raise CliError instead of returning False.
         """
@@ -70,19 +70,19 @@ class DeploymentMonitor:
             for name, health in states.items():
                 lines.set_status(name, *self._status_line(name, health, strict=strict))
             converged = not failures and all(health.is_healthy for health in states.values())
-            if converged or failures or (limit and time.monotonic() - started_at > limit):
+            if converged or failures or (timeout and time.monotonic() - started_at > timeout):
                 lines.finish()
                 break
             time.sleep(STACK_POLL_INTERVAL)
         if strict and not converged:
             pending = [
-                f"service {name}: {health.why or health.summary}"
+                f"service {name}: {health.reason or health.summary}"
                 for name, health in states.items()
                 if not health.is_healthy
             ]
             errors = [f"service {name}: {failure}" for name, failure in failures.items()]
             raise CliError(
-                "\n".join(errors or [f"timed out after {limit:g}s waiting for services to converge:", *pending])
+                "\n".join(errors or [f"timed out after {timeout:g}s waiting for services to converge:", *pending])
             )
         return converged
 
@@ -95,7 +95,7 @@ class DeploymentMonitor:
             pending = {name: health for name, health in self.poll_health().items() if not health.started}
             for name, health in pending.items():
                 text, color = self._status_line(name, health, strict=True)
-                lines.set_status(name, text, color, passing=self._status_age(name) < STATUS_REPORT_INTERVAL)
+                lines.set_status(name, text, color, transient=self._status_age(name) < STATUS_REPORT_INTERVAL)
             failures = [f"service {name}: {health.failure}" for name, health in pending.items() if health.failure]
             stuck = [
                 name

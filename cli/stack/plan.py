@@ -51,8 +51,8 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
     if restarts := step.get("Restarts"):
         tasks = "1 task" if restarts == 1 else f"{restarts} tasks"
         first = f", {step['First']} of them first" if step.get("First") else ""
-        why = f"will restart{first}: {', '.join(map(escape_controls, step.get('Why') or []))}"
-        yield f"    {tasks} {'exited and will run again' if action == _RERUN else why}"
+        restart_text = f"will restart{first}: {', '.join(map(escape_controls, step.get('Why') or []))}"
+        yield f"    {tasks} {'exited and will run again' if action == _RERUN else restart_text}"
     if error := step.get("Trouble"):
         yield f"    {colorize(error, 'red') if should_use_color() else error}"
 

@@ -30,7 +30,7 @@ def run_attached(
     """
     detector = DetachKeyDetector(parse_detach_keys(streams.keys or DEFAULT_DETACH_KEYS))
     stdin = sys.stdin.fileno() if streams.stdin and not sys.stdin.closed else None
-    pump = StreamPump(connection, stdin=stdin, multiplexed=not streams.tty, typed=detector.feed)
+    pump = StreamPump(connection, stdin=stdin, multiplexed=not streams.tty, on_input=detector.feed)
     if not streams.tty:
         pump.run()
         return False

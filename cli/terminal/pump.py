@@ -31,13 +31,13 @@ class StreamPump:
         *,
         stdin: int | None = None,
         multiplexed: bool = False,
-        typed: Callable[[bytes], None] | None = None,
+        on_input: Callable[[bytes], None] | None = None,
     ) -> None:
         self._connection = connection
         self._sock = connection.sock
         self._stdin = stdin
         self._decoder = FrameDecoder() if multiplexed else None
-        self._on_input = typed
+        self._on_input = on_input
         self._outgoing = b""
 
     def run(self) -> None:

@@ -92,9 +92,9 @@ class BrowserTrustStore:
             if not (self._directory / _CERT_DB_FILE).exists():
                 self._certutil("-N", "--empty-password")
             installed = name in self._installed_names()
-            self._certutil("-A", "-a", "-n", name, "-t", "C,,", given=pem)  # also restores revoked trust
+            self._certutil("-A", "-a", "-n", name, "-t", "C,,", stdin=pem)  # also restores revoked trust
         except _CommandError as error:
-            return self._result(trouble=str(error))
+            return self._result(error=str(error))
         return self._result(ALREADY_PRESENT if installed else ADDED)
 
     def remove(self) -> TrustResult:
@@ -103,27 +103,27 @@ class BrowserTrustStore:
             for name in names:
                 self._certutil("-D", "-n", name)
         except _CommandError as error:
-            return self._result(trouble=str(error))
+            return self._result(error=str(error))
         return self._result(REMOVED if names else NOT_PRESENT)
 
     def _installed_names(self) -> list[str]:
         """Return the names of the certificates that Shoal added, from the first column of `certutil -L`."""
         return [line.split()[0] for line in self._certutil("-L").splitlines() if line.startswith(CERT_NAME_PREFIX)]
 
-    def _certutil(self, *args: str, given: str = "") -> str:
+    def _certutil(self, *args: str, stdin: str = "") -> str:
         if not shutil.which("certutil"):
             raise _CommandError(CERTUTIL_MISSING_MESSAGE)
         if not self._directory.exists():
             self._run("mkdir", "-p", "-m", "700", str(self._directory))
-        return self._run("certutil", *args, "-d", f"sql:{self._directory}", given=given)
+        return self._run("certutil", *args, "-d", f"sql:{self._directory}", stdin=stdin)
 
-    def _run(self, *args: str, given: str = "") -> str:
+    def _run(self, *args: str, stdin: str = "") -> str:
         """Run a command in a new session, without a terminal, so that certutil cannot block on a password prompt."""
         user, group = self._owner.ids or (None, None)
         try:
             result = subprocess.run(
                 args,
-                input=given,
+                input=stdin,
                 capture_output=True,
                 text=True,
                 errors="replace",
@@ -145,8 +145,8 @@ class BrowserTrustStore:
             raise _CommandError(result.stderr.strip().rpartition("\n")[2] or f"{args[0]} failed")
         return result.stdout
 
-    def _result(self, status: str = "", trouble: str = "") -> TrustResult:
-        return TrustResult(self.name, str(self._directory), status, trouble)
+    def _result(self, status: str = "", error: str = "") -> TrustResult:
+        return TrustResult(self.name, str(self._directory), status, error)
 
 
 class _CommandError(Exception):

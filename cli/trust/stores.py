@@ -18,9 +18,9 @@ class TrustResult(NamedTuple):
     """Describes the outcome for one store: a `status` on success, otherwise an `error` that includes the next step."""
 
     store: str
-    place: str
-    done: str = ""
-    trouble: str = ""
+    path: str
+    status: str = ""
+    error: str = ""
 
 
 class TrustStore(Protocol):

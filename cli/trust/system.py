@@ -61,20 +61,20 @@ class SystemTrustStore:
 
     def _apply_change(self, status: str, change: Callable[[], None], *flags: str) -> TrustResult:
         if not os.access(self._directory, os.W_OK):
-            return self._result(trouble="root privileges are required: run this command again with sudo")
+            return self._result(error="root privileges are required: run this command again with sudo")
         try:
             change()
             command = [self._command, *flags]
             subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=True, timeout=_COMMAND_TIMEOUT)
         except subprocess.CalledProcessError as error:
             reason = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            return self._result(trouble=f"{self._command} failed: {reason or f'exit code {error.returncode}'}")
+            return self._result(error=f"{self._command} failed: {reason or f'exit code {error.returncode}'}")
         except (OSError, subprocess.TimeoutExpired) as error:
-            return self._result(trouble=str(error))
+            return self._result(error=str(error))
         return self._result(status)
 
-    def _result(self, status: str = "", trouble: str = "") -> TrustResult:
-        return TrustResult(STORE_NAME, str(self._directory), status, trouble)
+    def _result(self, status: str = "", error: str = "") -> TrustResult:
+        return TrustResult(STORE_NAME, str(self._directory), status, error)
 
 
 def _write_certificate(file: Path, pem: str) -> None:

@@ -178,7 +178,7 @@ async def stream_response(
     *,
     status: int = 200,
     headers: Mapping[str, str] | None = None,
-    whole: bool = False,
+    must_complete: bool = False,
 ) -> web.StreamResponse:
     """Send a chunked response, flushing each chunk. If the client disconnects, close `chunks` and return normally.
 
@@ -191,8 +191,8 @@ async def stream_response(
             async with while_connected(request), aclosing(chunks):
                 async for chunk in chunks:
                     await response.write(chunk)
-                whole = False
-        if whole and request.transport is not None:
+                must_complete = False
+        if must_complete and request.transport is not None:
             request.transport.abort()
         await response.write_eof()
     except ConnectionResetError:

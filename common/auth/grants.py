@@ -21,7 +21,7 @@ def derive_grant_key(cluster_key: bytes, node_id: str, salt: bytes = b"") -> byt
 
 def issue_container_grant(key: bytes, requester: str, *, now: float) -> str:
     """Issue a grant for the containers of the node that owns `key`. A blob grant is never valid for this purpose."""
-    return issue_grant(_container_key(key), requester, b"", proved=True, now=now)
+    return issue_grant(_container_key(key), requester, b"", allow_private=True, now=now)
 
 
 def is_valid_container_grant(key: bytes, grant: str, requester: str, *, now: float) -> bool:
@@ -32,9 +32,9 @@ def _container_key(key: bytes) -> bytes:
     return hmac.digest(key, _CONTAINER_CONTEXT, "sha256")
 
 
-def issue_grant(key: bytes, requester: str, digest: bytes, *, proved: bool, now: float) -> str:
+def issue_grant(key: bytes, requester: str, digest: bytes, *, allow_private: bool, now: float) -> str:
     """Issue a grant for `requester` to present to the node that owns `key`. `now` is in Unix seconds."""
-    claims = f"{int(now)}.{int(proved)}"
+    claims = f"{int(now)}.{int(allow_private)}"
     return f"{claims}.{_signature(key, claims, requester, digest)}"
 
 
@@ -43,8 +43,8 @@ def verify_grant(key: bytes, grant: str, requester: str, digest: bytes, *, now: 
     claims, _, signature = grant.rpartition(".")
     if not key or not hmac.compare_digest(signature.encode(), _signature(key, claims, requester, digest).encode()):
         return None
-    issued_at, _, proved = claims.partition(".")
-    return proved == "1" if abs(now - int(issued_at)) <= GRANT_LIFETIME else None
+    issued_at, _, allow_private = claims.partition(".")
+    return allow_private == "1" if abs(now - int(issued_at)) <= GRANT_LIFETIME else None
 
 
 def _signature(key: bytes, claims: str, requester: str, digest: bytes) -> str:

@@ -23,7 +23,7 @@ class TranslatedProject(NamedTuple):
     secrets: Specs
     configs: Specs
     notes: list[str]
-    faults: list[ComposeError]
+    errors: list[ComposeError]
 
 
 def translate_project(stack: str, project: Sections) -> TranslatedProject:

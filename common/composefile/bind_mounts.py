@@ -48,7 +48,7 @@ def _host_directories(name: str, compose: Compose) -> Iterator[str]:
 def _relative_bind_options(name: str, compose: Compose) -> dict[str, str]:
     """Return the driver options of a volume that bind-mounts a relative directory, or {} for any other volume."""
     entry = compose["volumes"].get(name, {})
-    options = as_labels(entry.get("driver_opts"), f"volumes.{name}.driver_opts") if compose.as_project else {}
+    options = as_labels(entry.get("driver_opts"), f"volumes.{name}.driver_opts") if compose.compose_mode else {}
     relative = options.get("device") and not options["device"].startswith(("/", ":"))
     binds = "bind" in options.get("o", "").split(",") and entry.get("driver") in (None, "", "local")
     return options if relative and binds else {}
@@ -59,7 +59,7 @@ def _resolve_mount(value: Any, compose: Compose, where: str) -> Entry:
     if mount.get("type") != "bind" or not mount.get("source"):
         return mount
     source = compose.resolve_path(as_str(mount["source"], f"{where}.source"))
-    if compose.as_project and not source.endswith(".sock"):  # never create a directory for a missing socket
+    if compose.compose_mode and not source.endswith(".sock"):  # never create a directory for a missing socket
         bind = check_map(mount.get("bind"), f"{where}.bind")
         mount = {**mount, "bind": {"create_host_path": True, **bind}}
     return {**mount, "source": source}

@@ -18,14 +18,14 @@ _TOKENS = {
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
-def split_command(command: str, where: str, *, as_project: bool) -> list[str]:
+def split_command(command: str, where: str, *, compose_mode: bool) -> list[str]:
     """Split a command. Raises ComposeError.
 
     `docker compose` stops at a shell control operator or redirection, while `docker stack` strips comments.
     """
     words, word, position = list[str](), None, 0
     while position < len(command):
-        token = _TOKENS[as_project].match(command, position)
+        token = _TOKENS[compose_mode].match(command, position)
         if token is None:
             raise ComposeError(
                 where,

@@ -27,7 +27,7 @@ def _read_section(compose: Compose, section: str, skipped: Collection[str]) -> d
 
 def skippable_files(compose: Compose, section: str, only: Collection[str] = ()) -> set[str]:
     """Return the secrets or configs that can be skipped in compose mode, because they are missing and no service uses them."""
-    if not compose.as_project:
+    if not compose.compose_mode:
         return set()
     services = compose["services"]
     used = {

@@ -88,7 +88,7 @@ def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidA
     hint = explain_yaml_error(text, error)
     if hint is None:
         return InvalidArgument(f"{name}: invalid YAML: {error}")
-    return YamlSyntaxError(f"{name}, line {hint.line}: {hint.sentence}", format_excerpt(text, hint.line))
+    return YamlSyntaxError(f"{name}, line {hint.line}: {hint.message}", format_excerpt(text, hint.line))
 
 
 class _OpenCollection:

@@ -27,7 +27,7 @@ def read_dotenv(
     path: str,
     env: Mapping[str, str],
     base: Mapping[str, str] | None = None,
-    unset: UnsetCallback = ignore_unset,
+    on_unset: UnsetCallback = ignore_unset,
     budget: ExpansionBudget | None = None,
 ) -> dict[str, str]:
     """Read a file of NAME=VALUE lines and return its variables merged over `base`. Raises InvalidArgument.
@@ -44,7 +44,10 @@ def read_dotenv(
     for token in _TOKEN.finditer(text):
         if token["wrong"]:
             raise InvalidArgument(f"{path}, line {line}: {_explain_error(text.splitlines()[line - 1])}")
-        if token["name"] and (value := _parse_value(token, scope, f"{path}, line {line}", unset, budget)) is not None:
+        if (
+            token["name"]
+            and (value := _parse_value(token, scope, f"{path}, line {line}", on_unset, budget)) is not None
+        ):
             variables[token["name"]] = value
         line += token[0].count("\n")
     return variables
@@ -61,12 +64,12 @@ def _explain_error(line: str) -> str:
 
 
 def _parse_value(
-    token: re.Match[str], scope: Mapping[str, str], where: str, unset: UnsetCallback, budget: ExpansionBudget
+    token: re.Match[str], scope: Mapping[str, str], where: str, on_unset: UnsetCallback, budget: ExpansionBudget
 ) -> str | None:
     if (plain := token["plain"]) is not None:
-        return str(interpolate(plain.partition(" #")[0].rstrip(), scope, where, unset=unset, budget=budget))
+        return str(interpolate(plain.partition(" #")[0].rstrip(), scope, where, on_unset=on_unset, budget=budget))
     if (double := token["double"]) is not None:
-        return str(interpolate(_ESCAPE.sub(_unescape, double), scope, where, unset=unset, budget=budget))
+        return str(interpolate(_ESCAPE.sub(_unescape, double), scope, where, on_unset=on_unset, budget=budget))
     return scope.get(token["name"]) if token["single"] is None else token["single"].replace("\\'", "'")
 
 

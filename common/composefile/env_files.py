@@ -37,7 +37,7 @@ def resolve_environment(service: Entry, compose: Compose, where: str) -> dict[st
         settings = as_labels(collect_environment((), pairs, compose.env), at)
     except (ValueError, InvalidArgument) as error:
         raise ComposeError(where, str(error), at=at) from None
-    return {**loaded, **inline, **settings} if compose.as_project else {**inline, **loaded, **settings}
+    return {**loaded, **inline, **settings} if compose.compose_mode else {**inline, **loaded, **settings}
 
 
 def _env_files(value: Any, compose: Compose, where: str) -> Iterator[tuple[str, bool]]:
@@ -48,14 +48,14 @@ def _env_files(value: Any, compose: Compose, where: str) -> Iterator[tuple[str, 
             raise ComposeError(f"{where}.format", f"unknown format {form!r}: use raw, or remove the key")
         path = compose.resolve_path(as_str(entry.get("path"), where))
         if as_bool(entry.get("required", True), f"{where}.required") or os.path.exists(path):
-            yield path, bool(form) or not compose.as_project
+            yield path, bool(form) or not compose.compose_mode
 
 
 def resolve_labels(service: Entry, compose: Compose, where: str) -> dict[str, str]:
     inline, loaded = as_labels(service.get("labels"), f"{where}.labels"), dict[str, str]()
     files = [compose.resolve_path(path) for path in as_str_list(service["label_file"], f"{where}.label_file")]
     try:
-        if not compose.as_project:
+        if not compose.compose_mode:
             return collect_labels(files, inline.items())
         for path in files:
             loaded = read_dotenv(path, {}, loaded)

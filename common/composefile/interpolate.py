@@ -36,14 +36,14 @@ def interpolate(
     path: str = "",
     *,
     strict: bool = False,
-    unset: UnsetCallback = ignore_unset,
+    on_unset: UnsetCallback = ignore_unset,
     budget: ExpansionBudget | None = None,
 ) -> Any:
     """Return `value` with variables replaced in all of its strings. Raises ComposeError.
 
     With `strict`, a stray dollar sign is an error, as in `docker stack`.
     """
-    return _Interpolator(env, strict, unset, budget or ExpansionBudget()).substitute(value, path)
+    return _Interpolator(env, strict, on_unset, budget or ExpansionBudget()).substitute(value, path)
 
 
 def escape_dollars(value: Any) -> Any:
@@ -58,7 +58,7 @@ def escape_dollars(value: Any) -> Any:
 class _Interpolator(NamedTuple):
     env: Mapping[str, str]
     strict: bool
-    unset: UnsetCallback
+    on_unset: UnsetCallback
     budget: ExpansionBudget
 
     def substitute(self, value: Any, path: str) -> Any:
@@ -93,7 +93,7 @@ class _Interpolator(NamedTuple):
     def _lookup(self, name: str, path: str) -> str:
         value = self.env.get(name)
         if value is None:
-            self.unset(name, path)
+            self.on_unset(name, path)
         return self.budget.add_substitution(value or "", path)
 
     def _expand_braced(self, body: str, path: str, depth: int) -> str:

@@ -34,7 +34,7 @@ class UnsetVariable(NamedTuple):
 
     name: str
     path: str
-    place: str
+    location: str
 
 
 class Compose:
@@ -52,7 +52,7 @@ class Compose:
         name: str = "",
         env: Mapping[str, str] = os.environ,
         *,
-        as_project: bool = False,
+        compose_mode: bool = False,
         unset: Sequence[UnsetVariable] = (),
         budget: ExpansionBudget | None = None,
     ) -> None:
@@ -60,7 +60,7 @@ class Compose:
         self.directory = folder
         self.name = name
         self.env = env
-        self.as_project = as_project
+        self.compose_mode = compose_mode
         self.unset = unset
         self.budget = budget or ExpansionBudget()
         self._files = files
@@ -86,7 +86,7 @@ class Compose:
 
     @property
     def warnings(self) -> list[str]:
-        locations = {var.name: var.place for var in reversed(self.unset)}
+        locations = {var.name: var.location for var in reversed(self.unset)}
         return [unset_warning(name, locations[name]) for name in reversed(locations)]
 
     def __getitem__(self, section: str) -> dict[str, dict[str, Any]]:
@@ -97,7 +97,7 @@ class Compose:
 
 
 def load_compose(
-    paths: Sequence[str], env: Mapping[str, str] = os.environ, *, variables: bool = True, as_project: bool = False
+    paths: Sequence[str], env: Mapping[str, str] = os.environ, *, variables: bool = True, compose_mode: bool = False
 ) -> Compose:
     """Read and merge the files; later ones take precedence. Raises InvalidArgument.
 
@@ -117,8 +117,8 @@ def load_compose(
             result: dict[str, Any] = interpolate(
                 file.content,
                 env,
-                strict=not as_project,
-                unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
+                strict=not compose_mode,
+                on_unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
                 budget=budget,
             )
         return result
@@ -138,15 +138,15 @@ def load_compose(
     merged: dict[str, Any] = {}
     files = _read_documents(paths)
     with _locate_errors(files):
-        if as_project:
+        if compose_mode:
             env = {**env, "COMPOSE_PROJECT_NAME": _project_name(files, env, directory)}
         resolver = IncludeResolver(read, env, directory, budget)
         for file in files:
             merged = merge(merged, resolver.resolve(interpolate_document(file, env)))
         sections = _parse_sections(merged)
-        name = env["COMPOSE_PROJECT_NAME"] if as_project else as_str(merged.get("name"), "name")
+        name = env["COMPOSE_PROJECT_NAME"] if compose_mode else as_str(merged.get("name"), "name")
     return Compose(
-        sections, directory, [*referenced, *files], name, env, as_project=as_project, unset=unset, budget=budget
+        sections, directory, [*referenced, *files], name, env, compose_mode=compose_mode, unset=unset, budget=budget
     )
 
 

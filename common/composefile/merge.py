@@ -125,10 +125,10 @@ def _target_identity(value: Any) -> set[Hashable]:
     return {(parts[1] if len(parts) > 1 else parts[0]).rstrip("/")}
 
 
-def _file_identity(value: Any, folder: str) -> set[Hashable]:
+def _file_identity(value: Any, directory: str) -> set[Hashable]:
     """Identify a secret or config by its target path, which defaults to a file in `directory`."""
     entry = value if isinstance(value, dict) else {"source": value}
-    return {join(folder, str(entry.get("target") or entry.get("source")))}
+    return {join(directory, str(entry.get("target") or entry.get("source")))}
 
 
 def _tmpfs_identity(value: Any) -> set[Hashable]:

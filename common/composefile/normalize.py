@@ -40,7 +40,7 @@ def normalize_project(compose: Compose, node: LocalNode | None = None) -> Sectio
 def legacy_services(compose: Compose, project: Sections, node: LocalNode | None = None) -> dict[str, Entry]:
     """Return the services that earlier releases normalized differently from `project`, in that form. Omit those they rejected."""
     stack, services = copy(compose), dict[str, Entry]()
-    stack.as_project = False
+    stack.compose_mode = False
     for name, service in project["services"].items():
         with suppress(ComposeError):
             legacy = _normalize_base(name, stack, node)
@@ -62,7 +62,7 @@ def apply_profiles(compose: Compose, profiles: str) -> tuple[Compose, list[str]]
         if declared and "*" not in enabled and set(declared).isdisjoint(enabled)
     ]
     services = {name: service for name, service in compose["services"].items() if name not in disabled}
-    if compose.as_project:
+    if compose.compose_mode:
         for name, service in services.items():
             check_dependencies(service, compose["services"], f"services.{name}")
     return compose.with_services(
@@ -93,7 +93,7 @@ def _needed_files(compose: Compose) -> dict[str, dict[str, Entry]]:
 def _normalize_service(name: str, compose: Compose, node: LocalNode | None) -> Entry:
     where = f"services.{name}"
     service = _normalize_commands(_normalize_base(name, compose, node), compose, where)
-    return apply_compose_mode(service, compose, where) if compose.as_project else service
+    return apply_compose_mode(service, compose, where) if compose.compose_mode else service
 
 
 def _normalize_base(name: str, compose: Compose, node: LocalNode | None) -> Entry:
@@ -130,7 +130,7 @@ def _normalize_commands(entry: Entry, compose: Compose, where: str) -> Entry:
 
 def _normalize_command(command: str, compose: Compose, where: str) -> str | list[str]:
     """Keep the string if managers would split it as Docker's clients do. Otherwise, return the arguments."""
-    args = split_command(command, where, as_project=compose.as_project)
+    args = split_command(command, where, compose_mode=compose.compose_mode)
     with suppress(ComposeError):
         if as_command(command, where) == args:
             return command

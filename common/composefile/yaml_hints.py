@@ -22,7 +22,7 @@ class YamlHint(NamedTuple):
     """Explains a syntax error. `line` is 1-based."""
 
     line: int
-    sentence: str
+    message: str
 
 
 def explain_yaml_error(text: str, error: yaml.MarkedYAMLError) -> YamlHint | None:

@@ -52,7 +52,7 @@ class GitSource(NamedTuple):
 
     url: str
     reference: str = ""
-    folder: str = ""
+    subdir: str = ""
     checksum: str = ""
     submodules: bool = True
     keep_git: bool = False
@@ -125,7 +125,7 @@ def ls_remote_command(source: GitSource, directory: Path) -> list[str]:
     return ["git", "-C", str(directory), "ls-remote", source.url, source.reference or "HEAD", "HEAD"]
 
 
-def fetch_commands(source: GitSource, checkout: Path, remote_refs: str, *, whole: bool) -> list[list[str]]:
+def fetch_commands(source: GitSource, checkout: Path, remote_refs: str, *, full_history: bool) -> list[list[str]]:
     """Build the commands that fetch the source, to be run in order.
 
     `remote_refs` is the output of ls-remote, whose hash length shows whether the repository uses SHA-1 or SHA-256. `full_history` is
@@ -135,7 +135,7 @@ def fetch_commands(source: GitSource, checkout: Path, remote_refs: str, *, whole
     reference = source.reference or "HEAD"
     hash_args = ["--object-format=sha256"] if len(remote_refs.partition("\t")[0]) == _SHA256_LENGTH else []
     commands = [[*git, "init", "-q", *hash_args], [*git, "remote", "add", "origin", source.url]]
-    if not whole:
+    if not full_history:
         commands.append([*git, "fetch", "-q", "--depth", "1", "origin", reference])
         commands.append([*git, "checkout", "-q", "FETCH_HEAD"])
     else:
@@ -176,7 +176,7 @@ def uses_ssh(source: GitSource) -> bool:
 def context_directory(source: GitSource, checkout: Path) -> Path:
     """Return the context directory in the checkout. Raises InvalidArgument if it is missing or outside the repository."""
     root = checkout.resolve()
-    directory = (root / source.folder).resolve()
+    directory = (root / source.subdir).resolve()
     if not (directory.is_dir() and directory.is_relative_to(root)):
-        raise InvalidArgument(f"{source.folder!r} is not a directory in {source.url}")
+        raise InvalidArgument(f"{source.subdir!r} is not a directory in {source.url}")
     return directory

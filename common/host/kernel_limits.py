@@ -16,7 +16,7 @@ class KernelLimit(NamedTuple):
     """Holds a sysctl name and the minimum value that Shoal recommends."""
 
     name: str
-    least: int
+    minimum: int
 
     @property
     def path(self) -> Path:
@@ -28,11 +28,11 @@ class KernelLimit(NamedTuple):
 
     def is_low(self) -> bool:
         """Return whether the value is below the minimum. Return False if the kernel or an enclosing container does not expose it."""
-        return self.path.exists() and self.current_value < self.least
+        return self.path.exists() and self.current_value < self.minimum
 
     def remedy(self) -> str:
         if self.is_low():
-            return f"run `shoald setup --yes` to raise {self.name}, or `sysctl {self.name}={self.least}` on hosts without systemd"
+            return f"run `shoald setup --yes` to raise {self.name}, or `sysctl {self.name}={self.minimum}` on hosts without systemd"
         return (
             f"run `sysctl {self.name}={2 * self.current_value}`; to persist it, add "
             f"{self.name}={2 * self.current_value} to a file in /etc/sysctl.d"

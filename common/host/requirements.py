@@ -21,7 +21,7 @@ class Requirement(NamedTuple):
     purpose: str
     apt: str
     dnf: str
-    vital: bool = False
+    essential: bool = False
 
     @property
     def is_installed(self) -> bool:
@@ -35,9 +35,11 @@ class Requirement(NamedTuple):
 
 
 REQUIREMENTS = (
-    Requirement("conmon", "captures container output and exit codes", "conmon", "conmon", vital=True),
-    Requirement("crun", "runs containers", "crun", "crun", vital=True),
-    Requirement("libnftables.so.1", "published ports and network isolation", "libnftables1", "nftables", vital=True),
+    Requirement("conmon", "captures container output and exit codes", "conmon", "conmon", essential=True),
+    Requirement("crun", "runs containers", "crun", "crun", essential=True),
+    Requirement(
+        "libnftables.so.1", "published ports and network isolation", "libnftables1", "nftables", essential=True
+    ),
     Requirement("mount", "volumes on NFS and other file systems", "mount", "util-linux"),
     Requirement("ps", "shoal top", "procps", "procps-ng"),
     Requirement("catatonit", "shoal run --init", "catatonit", "catatonit"),
@@ -79,7 +81,7 @@ def check_requirements(settings: Settings) -> None:
             raise InvalidArgument(
                 f"{flag} executable {executable!r} not found: install it or choose another with --{flag}"
             )
-    missing = [req for req in missing_requirements(settings) if req.vital]
+    missing = [req for req in missing_requirements(settings) if req.essential]
     if missing:
         command = " ".join(install_command(missing))
         names = ", ".join(req.name for req in missing)

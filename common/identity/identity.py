@@ -24,7 +24,7 @@ class Keys(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     tls: str = ""
     cluster: bytes = b""
-    others: list[bytes] = []
+    other_cluster_keys: list[bytes] = msgspec.field(name="others", default_factory=list)
     log: bytes = b""
 
 
@@ -48,7 +48,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     roots: str = ""
     keys: Keys | None = None
     sealed: bytes = b""
-    remains: bool = False  # state from a former manager role is on disk and awaits removal
+    # state from a former manager role is on disk and awaits removal
+    has_stale_manager_state: bool = msgspec.field(name="remains", default=False)
 
     @property
     def renew_at(self) -> float:
@@ -67,7 +68,11 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def known_keys(self) -> list[str]:
         """Return the digests of the cluster keys that this node holds as a manager."""
-        return [cluster_key_digest(key) for key in (self.keys.cluster, *self.keys.others) if key] if self.keys else []
+        return (
+            [cluster_key_digest(key) for key in (self.keys.cluster, *self.keys.other_cluster_keys) if key]
+            if self.keys
+            else []
+        )
 
 
 def cluster_key_digest(key: bytes) -> str:

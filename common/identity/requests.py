@@ -32,7 +32,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     csr: str  # PEM; only its public key is used
     hostname: str = ""
     availability: str = "active"
-    knows: tuple[str, ...] = LEGACY_FEATURES
+    features: tuple[str, ...] = msgspec.field(name="knows", default=LEGACY_FEATURES)
 
 
 class RenewRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -29,7 +29,7 @@ class Peer(msgspec.Struct, frozen=True):
     node_id: str
     role: str
     cluster_id: str
-    begin: float = 0.0  # backdated, in Unix seconds
+    not_before: float = 0.0  # backdated, in Unix seconds
 
 
 class Tls:

@@ -44,7 +44,7 @@ def certificate_builder(
         .add_extension(subject_id, critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(issuer_id), critical=False)
         .add_extension(x509.BasicConstraints(ca=for_ca, path_length=path_length), critical=True)
-        .add_extension(_key_usage(authority=for_ca), critical=True)
+        .add_extension(_key_usage(for_ca=for_ca), critical=True)
     )
 
 
@@ -55,15 +55,15 @@ def subject_key_id(cert: x509.Certificate) -> x509.SubjectKeyIdentifier:
         return x509.SubjectKeyIdentifier.from_public_key(cert.public_key())
 
 
-def _key_usage(*, authority: bool) -> x509.KeyUsage:
+def _key_usage(*, for_ca: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
-        digital_signature=not authority,
+        digital_signature=not for_ca,
         content_commitment=False,
         key_encipherment=False,
         data_encipherment=False,
         key_agreement=False,
-        key_cert_sign=authority,
-        crl_sign=authority,
+        key_cert_sign=for_ca,
+        crl_sign=for_ca,
         encipher_only=False,
         decipher_only=False,
     )

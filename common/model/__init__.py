@@ -3,7 +3,7 @@
 Import from this package, as in `from common.model import Task`. Container types such as HostConfig are in common.model.container.
 """
 
-from common.model.account import RegistryAccount, RegistryAccountSpec
+from common.model.account import ClusterCredentials, ClusterCredentialsSpec
 from common.model.base import EPOCH, Object, Spec, Version
 from common.model.network import IPAM, IPAMPool, Network, NetworkInspect, NetworkSpec
 from common.model.node import (
@@ -38,7 +38,7 @@ from common.model.stack import Deployment, GitOpsSource, PinnedImage, Revision, 
 from common.model.target import BackupTarget, BackupTargetSpec, Target
 from common.model.task import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.user import Credential, Token, User, UserSpec
-from common.model.volume_placement import BackupPlan, VolumeHome, VolumeHomeSpec, VolumeState
+from common.model.volume_placement import BackupSchedule, VolumePlacement, VolumePlacementSpec, VolumeState
 from common.model.web import Certificate, WebCertificate, WebCertificateSpec, WebConfig, WebRoute
 
 __all__ = [
@@ -53,6 +53,8 @@ __all__ = [
     "BackupTargetSpec",
     "Certificate",
     "Cluster",
+    "ClusterCredentials",
+    "ClusterCredentialsSpec",
     "ClusterSpec",
     "Config",
     "ConfigSpec",
@@ -77,8 +79,6 @@ __all__ = [
     "PortConfig",
     "Receiver",
     "ReceiverSpec",
-    "RegistryAccount",
-    "RegistryAccountSpec",
     "RegistryBlob",
     "RegistryConfig",
     "RegistryContent",
@@ -106,8 +106,8 @@ __all__ = [
     "Version",
     "VirtualIP",
     "Volume",
-    "VolumeHome",
-    "VolumeHomeSpec",
+    "VolumePlacement",
+    "VolumePlacementSpec",
     "VolumeSpec",
     "VolumeState",
     "WebCertificate",

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from datetime import datetime
 
+import msgspec
+
 from common.model.base import EPOCH, Object, Spec
 
 
-class RegistryAccountSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
+class ClusterCredentialsSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Describes the credentials for one registry.
 
     `name` is the registry as it appears in image references, such as docker.io or registry.example.com:5000. If `helper` is set,
@@ -22,13 +24,13 @@ class RegistryAccountSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     shared: bool = False
 
 
-class RegistryAccount(Object, frozen=True, kw_only=True):
+class ClusterCredentials(Object, frozen=True, kw_only=True):
     """Stores registry credentials, encrypted in `sealed` (manager/state/cluster_credentials.py).
 
     `error` is what the registry or helper has been returning since `failing_since`.
     """
 
-    spec: RegistryAccountSpec
+    spec: ClusterCredentialsSpec
     sealed: bytes = b""
-    trouble: str = ""
+    error: str = msgspec.field(name="Trouble", default="")
     failing_since: datetime = EPOCH

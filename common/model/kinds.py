@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from common.model.account import RegistryAccount
-from common.model.volume_placement import VolumeHome
+from common.model.account import ClusterCredentials
+from common.model.volume_placement import VolumePlacement
 
 # A kind is stored under the name of its class. A class that is renamed keeps its stored name here.
-_PINNED_NAMES: dict[type, str] = {RegistryAccount: "RegistryAccount", VolumeHome: "VolumeHome"}
+_PINNED_NAMES: dict[type, str] = {ClusterCredentials: "RegistryAccount", VolumePlacement: "VolumeHome"}
 
 
 def stored_name(kind: type) -> str:

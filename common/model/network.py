@@ -99,9 +99,9 @@ def network_status(pools: Iterable[AddressPool]) -> NetworkStatus:
 def _subnet_status(pool: AddressPool) -> SubnetStatus:
     """Count addresses, capped at 64 bits as in Docker."""
     low, high = int(pool.range.network_address), int(pool.range.broadcast_address)
-    used = sum(low <= number <= high for number in pool.taken)
+    used = sum(low <= number <= high for number in pool.allocated)
     return SubnetStatus(
-        ips_in_use=min(len(pool.taken), _MAX_UINT64), dynamic_ips_available=min(high - low + 1 - used, _MAX_UINT64)
+        ips_in_use=min(len(pool.allocated), _MAX_UINT64), dynamic_ips_available=min(high - low + 1 - used, _MAX_UINT64)
     )
 
 
@@ -115,7 +115,7 @@ class AddressPool(Protocol):
     def range(self) -> IPv4Network | IPv6Network: ...
 
     @property
-    def taken(self) -> Collection[int]: ...
+    def allocated(self) -> Collection[int]: ...
 
 
 class NetworkInspect(EngineSpec, frozen=True, kw_only=True):

@@ -83,22 +83,22 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     engine: EngineDescription = EngineDescription()
     tls_info: TLSInfo | None = None
     data_path: str = ""
-    shows_clients: bool = False
-    peers: str = ""
+    preserves_client_ip: bool = field(name="ShowsClients", default=False)
+    peer_address: str = field(name="Peers", default="")
     subnets: list[str] = []
-    own_subnets: list[str] = []
+    local_network_subnets: list[str] = field(name="OwnSubnets", default_factory=list)
     taken_ports: list[str] = []
     known_keys: list[str] = []
     wireguard: WireGuard | None = field(default=None, name="WireGuard")
-    task_fields: list[str] = []
+    features: list[str] = field(name="TaskFields", default_factory=list)
     removed_volumes: list[str] = []
     volumes: list[str] | None = None
     volume_stacks: list[str] = []
-    volume_marks: dict[str, str] | None = None
-    open: bool = False
-    web: str = ""
-    raw_refusals: dict[str, str] = {}
-    room: int | None = None
+    volume_fingerprints: dict[str, str] | None = field(name="VolumeMarks", default=None)
+    exposes_all_containers: bool = field(name="Open", default=False)
+    proxy_error: str = field(name="Web", default="")
+    raw_config_errors: dict[str, str] = field(name="RawRefusals", default_factory=dict)
+    free_space: int | None = field(name="Room", default=None)
 
 
 class NodeStatus(Spec, frozen=True, kw_only=True):
@@ -127,9 +127,9 @@ class AttachedContainer(Spec, frozen=True, kw_only=True):
 class Node(Object, frozen=True, kw_only=True):
     """Stores a node.
 
-    - `guests`: its attached containers, written by the manager that allocates their addresses (manager/api/attachments.py).
+    - `attached_containers`: its attached containers, written by the manager that allocates their addresses (manager/api/attachments.py).
     - `attachments`: the node's own addresses, set by the allocator, through which published ports reach tasks on other nodes.
-    - `manages`, `demoted_at`: distinguish a demoted manager from one whose promotion a lagging manager has not seen yet
+    - `was_manager`, `demoted_at`: distinguish a demoted manager from one whose promotion a lagging manager has not seen yet
       (manager/loops/roles.py).
     - `certified_until`: the expiry of its newest certificate, or EPOCH if it was not recorded (manager/api/ca.py).
     - `instance`: the daemon run that had the last session. A different value may mean another machine with the same identity.
@@ -140,9 +140,9 @@ class Node(Object, frozen=True, kw_only=True):
     description: NodeDescription = NodeDescription()
     status: NodeStatus = NodeStatus()
     manager_status: ManagerStatus | None = None
-    guests: list[AttachedContainer] = []
+    attached_containers: list[AttachedContainer] = field(name="Guests", default_factory=list)
     attachments: list[NetworkAttachment] = []
-    manages: bool = False
+    was_manager: bool = field(name="Manages", default=False)
     demoted_at: datetime = EPOCH
     certified_until: datetime = EPOCH
     instance: str = ""
@@ -240,7 +240,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `implicit`: the cluster was created on first start, not by `swarm init`, which therefore still succeeds once.
     - `key`, `next_key`: the digests of the current cluster key (empty for the initial one) and of its successor
       (manager/loops/key_rotation.py). Only managers hold the keys themselves.
-    - `homes`: volumes of all services get placements, not only those deployed by `shoal up`.
+    - `places_all_volumes`: volumes of all services get placements, not only those deployed by `shoal up`.
     - `auto_rebalance`: tasks are rebalanced when a node becomes available.
     - `rebalancing_since`: the start of the running rebalance, or None once it has finished.
     - `network_keys`: the number of requested key rotations for encrypted networks.
@@ -267,7 +267,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     registry: RegistryConfig = RegistryConfig()
     implicit: bool = False
     network_keys: int = 0
-    homes: bool = False
-    rebalances: bool = False
-    rebalancing: datetime | None = None
+    places_all_volumes: bool = field(name="Homes", default=False)
+    auto_rebalance: bool = field(name="Rebalances", default=False)
+    rebalancing_since: datetime | None = field(name="Rebalancing", default=None)
     web: WebConfig = WebConfig()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime
 
+import msgspec
+
 from common.model.base import EPOCH, Object, Spec
 from common.model.service import SECOND
 
@@ -30,18 +32,18 @@ class Alert(Spec, frozen=True, kw_only=True):
     """
 
     topic: str
-    about: str = ""
+    subject: str = msgspec.field(name="About", default="")
     stack: str = ""
     level: str = ""
     text: str = ""
     next: str = ""
     since: datetime = EPOCH
-    told: bool = False
-    end: str = ""
+    notified: bool = msgspec.field(name="Told", default=False)
+    resolution: str = msgspec.field(name="End", default="")
 
     @property
     def key(self) -> str:
-        return f"{self.topic} {self.about}"
+        return f"{self.topic} {self.subject}"
 
 
 class Receiver(Object, frozen=True, kw_only=True):
@@ -55,6 +57,6 @@ class Receiver(Object, frozen=True, kw_only=True):
     spec: ReceiverSpec
     server: str = ""
     sealed: bytes = b""
-    faults: dict[str, Alert] = {}
-    trouble: str = ""
+    alerts: dict[str, Alert] = msgspec.field(name="Faults", default_factory=dict)
+    error: str = msgspec.field(name="Trouble", default="")
     failing_since: datetime = EPOCH

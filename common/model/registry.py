@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from datetime import datetime
 
+import msgspec
+
 from common.model.base import EPOCH, Object, Spec
 
 MAX_MANIFEST = 4 << 20  # bytes; the minimum that the distribution spec requires
@@ -56,19 +58,22 @@ class RegistryBlob(Object, frozen=True, kw_only=True):
 class RegistryContent(Object, frozen=True, kw_only=True):
     """Tracks the replicas of one piece of content across all repositories. The ID is its sha256 digest.
 
-    `holders` are the nodes that reported storing it durably, and `wanted` are those that should (manager/loops/blob_replication.py).
+    `holders` are the nodes that reported storing it durably, and `assigned_nodes` are those that should
+    (manager/loops/blob_replication.py).
     """
 
     size: int
     holders: list[str] = []
-    wanted: list[str] = []
+    assigned_nodes: list[str] = msgspec.field(name="Wanted", default_factory=list)
 
 
 class RegistryConfig(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """Configures replication. `copies` is the replica count, and `patience` is the seconds a node may be down before it is replaced."""
+    """Configures replication. `copies` is the replica count, and `replace_after` is the seconds a node may be down before it is
+    replaced.
+    """
 
     copies: int = 2
-    patience: int = 60
+    replace_after: int = msgspec.field(name="Patience", default=60)
 
 
 def tag_id(repository: str, tag: str) -> str:

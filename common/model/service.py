@@ -294,7 +294,7 @@ class Canary(Spec, frozen=True, kw_only=True):
     """Updates this many `tasks` first. The rest follow after `quiet_period` nanoseconds without a failure, or on approval if 0."""
 
     tasks: Unsigned = 0
-    quiet: int = 0
+    quiet_period: int = field(name="Quiet", default=0)
 
 
 class PortConfig(Spec, frozen=True, kw_only=True):
@@ -433,9 +433,9 @@ class UpdateStatus(Spec, frozen=True, kw_only=True):
 class CanaryState(Spec, frozen=True, kw_only=True):
     """Tracks an update in its canary phase. The other tasks still run `previous_spec_version`."""
 
-    before: int
+    previous_spec_version: int = field(name="Before")
     since: datetime
-    asked_at: datetime | None = None
+    approval_requested_at: datetime | None = field(name="AskedAt", default=None)
 
 
 class JobRun(Spec, frozen=True, kw_only=True):
@@ -445,7 +445,7 @@ class JobRun(Spec, frozen=True, kw_only=True):
     the scheduled time, or None for a manual run. `args` override the service's, and `spec_version` is that of the run's tasks.
     """
 
-    number: int = 0
+    iteration: int = field(name="Number", default=0)
     state: str = ""
     due: datetime | None = None
     started_at: datetime | None = None
@@ -469,9 +469,9 @@ class ScalingStatus(Spec, frozen=True, kw_only=True):
     """Records the last autoscaling change. `error` is why scaling is blocked."""
 
     at: datetime | None = None
-    before: int = 0
-    why: str = ""
-    trouble: str = ""
+    previous_replicas: int = field(name="Before", default=0)
+    reason: str = field(name="Why", default="")
+    error: str = field(name="Trouble", default="")
 
 
 class Service(Object, frozen=True, kw_only=True):
@@ -484,11 +484,11 @@ class Service(Object, frozen=True, kw_only=True):
     - `respecified_at`: the object version on which the last change to `spec` was based. A client with a later version has seen
       that change.
     - `scaled_at`: the same for the last autoscaling change, which `scaling` describes.
-    - `cleared`: the (spec version, job iteration) whose dependencies have been met (manager/state/slots.py).
-    - `followed`: the same pair for each dependency with `restart`, as of that time.
+    - `unblocked_generation`: the (spec version, job iteration) whose dependencies have been met (manager/state/slots.py).
+    - `dependency_generations`: the same pair for each dependency with `restart`, as of that time.
     - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
-    - `trial`: the canary state, written only by manager/state/canary.py.
-    - `account`, `previous_account`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
+    - `canary_state`: the canary state, written only by manager/state/canary.py.
+    - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
 
     spec: ServiceSpec
@@ -501,10 +501,10 @@ class Service(Object, frozen=True, kw_only=True):
     respecified_at: int = 0
     scaled_at: int = 0
     scaling: ScalingStatus | None = None
-    cleared: tuple[int, int] = (0, 0)
-    followed: dict[str, tuple[int, int]] = {}
-    account: bytes = b""
-    previous_account: bytes = b""
+    unblocked_generation: tuple[int, int] = field(name="Cleared", default=(0, 0))
+    dependency_generations: dict[str, tuple[int, int]] = field(name="Followed", default_factory=dict)
+    credentials: bytes = field(name="Account", default=b"")
+    previous_credentials: bytes = field(name="PreviousAccount", default=b"")
     stopped: bool = False
-    trial: CanaryState | None = None
+    canary_state: CanaryState | None = field(name="Trial", default=None)
     pending_delete: bool = False

@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
+import msgspec
+
 from common.model.base import EPOCH, Object, Spec
 from common.model.shared import Platform
 
@@ -38,11 +40,11 @@ class Deployment(Spec, frozen=True, kw_only=True):
     project: Project = {}
     images: dict[str, PinnedImage] = {}
     contents: dict[str, bytes] = {}
-    accounts: dict[str, str] = {}
-    by: str = ""
+    credentials: dict[str, str] = msgspec.field(name="Accounts", default_factory=dict)
+    author: str = msgspec.field(name="By", default="")
     only: list[str] = []
     keep_networks: bool = False
-    before: dict[str, dict[str, Any]] = {}
+    legacy_services: dict[str, dict[str, Any]] = msgspec.field(name="Before", default_factory=dict)
     inactive: list[str] = []
     notes: list[str] = []
     renew_volumes: bool = False
@@ -56,7 +58,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     project: Project = {}
     images: dict[str, PinnedImage] = {}
     contents: dict[str, str] = {}
-    by: str = ""
+    author: str = msgspec.field(name="By", default="")
     at: datetime = EPOCH
     note: str = ""
 
@@ -92,9 +94,9 @@ class Stack(Object, frozen=True, kw_only=True):
     contents: dict[str, bytes] = {}
     follow: GitOpsSource | None = None
     commit: str = ""
-    trouble: str = ""
-    hosts: str = ""
-    accounts: bytes = b""
+    sync_error: str = msgspec.field(name="Trouble", default="")
+    known_hosts: str = msgspec.field(name="Hosts", default="")
+    credentials: bytes = msgspec.field(name="Accounts", default=b"")
 
     @property
     def current_revision(self) -> Revision:

@@ -24,15 +24,15 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     repository: str
     environment: dict[str, str] = {}
     key: str = ""
-    begun: bool = False
+    initialized: bool = msgspec.field(name="begun", default=False)
     shared: bool = False
-    places: list[NodeLocation] = []
+    nodes: list[NodeLocation] = msgspec.field(name="places", default_factory=list)
     keep: dict[str, dict[str, int]] = {}
 
     @property
     def location(self) -> str:
         """Return the repository as it is shown to users."""
-        return NODES_PREFIX + ",".join(place.host for place in self.places) if self.places else self.repository
+        return NODES_PREFIX + ",".join(place.host for place in self.nodes) if self.nodes else self.repository
 
 
 class BackupTargetSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):

@@ -8,6 +8,8 @@ from __future__ import annotations
 from datetime import datetime
 from enum import StrEnum
 
+import msgspec
+
 from common.model.base import EPOCH, Object, Spec, Version
 from common.model.network import Network
 from common.model.service import PortConfig, TaskSpec
@@ -110,11 +112,11 @@ class Task(Object, frozen=True, kw_only=True):
     assigned_generic_resources: tuple[GenericResource, ...] = ()
     name: str = ""
     service_annotations: dict[str, str] | None = None
-    has_account: bool = False
+    has_credentials: bool = msgspec.field(name="HasAccount", default=False)
     confined: bool = False
     fresh: bool = False
     job_iteration: Version | None = None
     restarts: tuple[datetime, ...] = ()
-    tries: int = 0
+    consecutive_restarts: int = msgspec.field(name="Tries", default=0)
     settled_at: datetime | None = None
     replaces: str = ""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime
 
+import msgspec
+
 from common.model.base import EPOCH, Object, Spec
 
 TOKEN, CERTIFICATE, DASHBOARD, LOGIN = "token", "certificate", "dashboard", "login"  # credential kinds
@@ -25,8 +27,8 @@ class Credential(Spec, frozen=True, kw_only=True):
     """Identifies a token or certificate by the SHA-256 of its text or DER. `last_used_at` is EPOCH if no use was recorded."""
 
     digest: bytes
-    until: datetime
-    used: datetime = EPOCH
+    expires_at: datetime = msgspec.field(name="Until")
+    last_used_at: datetime = msgspec.field(name="Used", default=EPOCH)
 
     @property
     def id(self) -> str:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from datetime import datetime
 
+import msgspec
+
 from common.model.base import EPOCH, Object, Spec
 
 DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
 
 
-class BackupPlan(Spec, frozen=True, kw_only=True):
+class BackupSchedule(Spec, frozen=True, kw_only=True):
     """Schedules a volume's backups to the target named `to`, `every` so many nanoseconds.
 
     `keep` is restic's retention policy, keyed by last, hourly, daily, weekly, monthly and yearly. If it is empty, all backups are
@@ -21,7 +23,7 @@ class BackupPlan(Spec, frozen=True, kw_only=True):
     keep: dict[str, int] = {}
 
 
-class VolumeHomeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
+class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Holds the settings declared by the services that mount the volume.
 
     - `copies`: the number of replicas on other nodes.
@@ -33,12 +35,12 @@ class VolumeHomeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
     name: str = ""
     copies: int = 0
-    after: int = DEFAULT_FAILOVER_AFTER
+    failover_after: int = msgspec.field(name="After", default=DEFAULT_FAILOVER_AFTER)
     pause: bool = True
-    before: list[str] = []
-    behind: list[str] = []
-    anew: bool = False
-    backup: BackupPlan | None = None
+    pre_copy: list[str] = msgspec.field(name="Before", default_factory=list)
+    post_copy: list[str] = msgspec.field(name="Behind", default_factory=list)
+    reprovision: bool = msgspec.field(name="Anew", default=False)
+    backup: BackupSchedule | None = None
 
 
 class VolumeState(Spec, frozen=True, kw_only=True):
@@ -54,24 +56,24 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `handoff_count`: the `close_count` of a closed placement for which the next primary has received all data.
     """
 
-    number: int = 0
-    taken: datetime = EPOCH
+    epoch: int = msgspec.field(name="Number", default=0)
+    taken_at: datetime = msgspec.field(name="Taken", default=EPOCH)
     size: int = 0
-    aside: list[str] = []
-    backed_up: datetime = EPOCH
-    saving: datetime = EPOCH
-    saved: int = 0
-    trouble: str = ""
-    handed: int = 0
+    preserved_volumes: list[str] = msgspec.field(name="Aside", default_factory=list)
+    backed_up_at: datetime = msgspec.field(name="BackedUp", default=EPOCH)
+    backup_started_at: datetime = msgspec.field(name="Saving", default=EPOCH)
+    backup_percent: int = msgspec.field(name="Saved", default=0)
+    error: str = msgspec.field(name="Trouble", default="")
+    handoff_count: int = msgspec.field(name="Handed", default=0)
 
 
-class VolumeHome(Object, frozen=True, kw_only=True):
-    """Records a volume's placement. `node_id` is the primary.
+class VolumePlacement(Object, frozen=True, kw_only=True):
+    """Records a volume's placement. `primary` is the ID of the node that holds its data.
 
     - `epoch`: incremented whenever the primary changes, so data from a lower epoch is stale.
-    - `copies`: the IDs of the nodes that should hold replicas.
+    - `replicas`: the IDs of the nodes that should hold replicas.
     - `states`: each node's report, by node ID.
-    - `moving`: the ID of the replica node that is to become the primary.
+    - `move_target`: the ID of the replica node that is to become the primary.
     - `closed`: no task may use the volume until the move completes. `close_count` counts how often it has been closed.
     - `since`: when the move started, or when the volume was closed for it.
     - `abort_reason`: why the last move was aborted.
@@ -80,16 +82,16 @@ class VolumeHome(Object, frozen=True, kw_only=True):
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
     """
 
-    spec: VolumeHomeSpec
-    node_id: str = ""
-    number: int = 1
-    copies: list[str] = []
-    moving: str = ""
+    spec: VolumePlacementSpec
+    primary: str = msgspec.field(name="NodeID", default="")
+    epoch: int = msgspec.field(name="Number", default=1)
+    replicas: list[str] = msgspec.field(name="Copies", default_factory=list)
+    move_target: str = msgspec.field(name="Moving", default="")
     closed: bool = False
-    closing: int = 0
+    close_count: int = msgspec.field(name="Closing", default=0)
     since: datetime = EPOCH
-    note: str = ""
-    leaving: bool = False
+    abort_reason: str = msgspec.field(name="Note", default="")
+    pending_removal: bool = msgspec.field(name="Leaving", default=False)
     released: bool = False
     states: dict[str, VolumeState] = {}
     addresses: dict[str, str] = {}

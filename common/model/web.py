@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime
 
+import msgspec
+
 from common.model.base import EPOCH, Object, Spec, Unsigned, Unsigned32
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
@@ -97,13 +99,13 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     spec: WebCertificateSpec
     chain: str = ""
     sealed_key: bytes = b""
-    since: datetime = EPOCH
-    until: datetime = EPOCH
+    not_before: datetime = msgspec.field(name="Since", default=EPOCH)
+    not_after: datetime = msgspec.field(name="Until", default=EPOCH)
     renew_at: datetime = EPOCH
     order: bytes = b""
     failures: int = 0
-    trouble: str = ""
-    next_try: datetime = EPOCH
+    error: str = msgspec.field(name="Trouble", default="")
+    retry_at: datetime = msgspec.field(name="NextTry", default=EPOCH)
 
 
 # The Vault encryption context of each secret field of WebConfig.

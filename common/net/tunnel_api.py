@@ -31,4 +31,4 @@ class ContainerLocation(NodeLocation, frozen=True, kw_only=True):
     task_id: str
     task_name: str
     container_id: str
-    closed: str = ""
+    denial_reason: str = msgspec.field(name="closed", default="")

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import Any
 
-    from common.model import BackupPlan
+    from common.model import BackupSchedule
 
 BACKUP_LABEL = "shoal.backup"
 RETENTION_PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
@@ -41,9 +41,9 @@ def format_backup_label(value: Mapping[str, Any] | str) -> str:
     return text
 
 
-def parse_backup(text: str) -> BackupPlan:
+def parse_backup(text: str) -> BackupSchedule:
     """Parse the label. The interval defaults to one day. Raises ValueError."""
-    from common.model import BackupPlan
+    from common.model import BackupSchedule
 
     target, *settings = text.split(" ")
     if not target or "=" in target:
@@ -63,4 +63,4 @@ def parse_backup(text: str) -> BackupPlan:
         raise ValueError("the backup interval must be between 1 minute and 366 days")
     if any(not 0 < count <= _MAX_RETAINED for count in keep.values()):
         raise ValueError(f"the number of backups to keep must be between 1 and {_MAX_RETAINED}")
-    return BackupPlan(to=target, every=every, keep=keep)
+    return BackupSchedule(to=target, every=every, keep=keep)

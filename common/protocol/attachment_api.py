@@ -49,7 +49,7 @@ class AttachResponse(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the network for the node to set up and the allocated addresses."""
 
     network: Network
-    guest: AttachedContainer
+    container: AttachedContainer = msgspec.field(name="guest")
 
 
 class DetachRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -36,5 +36,5 @@ class RestoredVolume(msgspec.Struct, frozen=True, kw_only=True):
 class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the node and target for an operation. `node` is None if any can run it, and `target` if managers do not know it."""
 
-    place: NodeLocation | None = None
+    node: NodeLocation | None = msgspec.field(name="place", default=None)
     target: Target | None = None

@@ -60,7 +60,7 @@ class Checkup(msgspec.Struct, frozen=True, kw_only=True):
 class ClusterCheckup(Checkup, frozen=True, kw_only=True):
     """Holds a manager's response. `unreachable` maps node IDs to a finding about each."""
 
-    silent: dict[str, Finding] = {}
+    unreachable: dict[str, Finding] = msgspec.field(name="silent", default_factory=dict)
 
 
 class StopImpact(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,15 +74,20 @@ class StopImpact(msgspec.Struct, frozen=True, kw_only=True):
     node: str
     state: str
     findings: list[Finding] = []
-    returning: int = 0
+    restart_on_boot: int = msgspec.field(name="returning", default=0)
+
+
+def check_topic(check: Callable[..., object]) -> str:
+    """Return the topic under which a check's own failure is reported: `disk` for `check_disk`."""
+    return check.__name__.removeprefix("check_")
 
 
 def run_check(check: Callable[[T], Iterable[Finding]], subject: T) -> list[Finding]:
-    """Run a check and return its findings. If it raises, report that with the function's name as the topic."""
+    """Run a check and return its findings. If it raises, report that as a finding."""
     try:
         return [*check(subject)]
     except Exception as error:  # noqa: BLE001 (a failing check must not hide other findings)
-        return [check_failed_finding(check.__name__, str(error) or type(error).__name__)]
+        return [check_failed_finding(check_topic(check), str(error) or type(error).__name__)]
 
 
 async def await_check(topic: str, check: Awaitable[list[Finding]]) -> list[Finding]:
@@ -107,7 +112,7 @@ def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
 
 def network_finding(difference: Difference) -> Finding:
     prefix = f"network {difference.network}: " if difference.network else ""
-    if difference.thing.startswith(FORWARDING_BLOCKED):
+    if difference.subject.startswith(FORWARDING_BLOCKED):
         return Finding(
             level=ERROR,
             topic="firewall",

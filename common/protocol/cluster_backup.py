@@ -45,8 +45,8 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
 
     format: int = FORMAT
     cluster_id: str
-    made: str
-    sealing: EncryptionParams | None = None
+    created_at: str = msgspec.field(name="made")
+    encryption: EncryptionParams | None = msgspec.field(name="sealing", default=None)
 
 
 class BackupContent(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,7 +76,7 @@ class PrepareRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 def pack_backup(cluster_id: str, created_at: str, content: BackupContent) -> bytes:
     """Build an unencrypted backup."""
-    return _assemble(BackupHeader(cluster_id=cluster_id, made=created_at), msgspec.msgpack.encode(content))
+    return _assemble(BackupHeader(cluster_id=cluster_id, created_at=created_at), msgspec.msgpack.encode(content))
 
 
 def read_backup_header(data: Bytes) -> BackupHeader:
@@ -87,7 +87,7 @@ def read_backup_header(data: Bytes) -> BackupHeader:
 def encrypt_backup(data: bytes, passphrase: bytes) -> bytes:
     header, body = _split(data)
     params = EncryptionParams(os.urandom(SALT_SIZE), os.urandom(NONCE_SIZE), SCRYPT_COST)
-    new_header = msgspec.structs.replace(header, sealing=params)
+    new_header = msgspec.structs.replace(header, encryption=params)
     return _assemble(new_header, _cipher(params, passphrase).encrypt(params.nonce, body, _encode(new_header)))
 
 
@@ -96,22 +96,22 @@ def decrypt_backup(data: bytes, passphrase: bytes) -> bytes:
     from cryptography.exceptions import InvalidTag
 
     header, body = _split(data)
-    if header.sealing is None:
+    if header.encryption is None:
         return data
-    cost = header.sealing.cost
-    if not 1 < cost <= _MAX_SCRYPT_COST or cost & (cost - 1) or len(header.sealing.nonce) != NONCE_SIZE:
+    cost = header.encryption.cost
+    if not 1 < cost <= _MAX_SCRYPT_COST or cost & (cost - 1) or len(header.encryption.nonce) != NONCE_SIZE:
         raise _corrupt_error()
     try:
-        plain = _cipher(header.sealing, passphrase).decrypt(header.sealing.nonce, body, _encode(header))
+        plain = _cipher(header.encryption, passphrase).decrypt(header.encryption.nonce, body, _encode(header))
     except InvalidTag:
         raise Unauthorized("cannot decrypt the backup: incorrect passphrase") from None
-    return _assemble(msgspec.structs.replace(header, sealing=None), plain)
+    return _assemble(msgspec.structs.replace(header, encryption=None), plain)
 
 
 def unpack_backup(data: bytes) -> BackupContent:
     """Return the content of an unencrypted backup. Raises InvalidArgument."""
     header, body = _split(data)
-    if header.sealing is not None:
+    if header.encryption is not None:
         raise InvalidArgument("the backup is encrypted: restore it with `shoal cluster restore` and its passphrase")
     try:
         return msgspec.msgpack.decode(body, type=BackupContent)

@@ -18,7 +18,7 @@ FORWARDING_BLOCKED = "the block of forwarded packets"  # prefix of `subject` for
 class Difference(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Describes one difference in the object `subject`. `network` is a name, or empty for node-wide state."""
 
-    thing: str
+    subject: str = msgspec.field(name="thing")
     text: str
     node: str = ""  # hostname
     network: str = ""

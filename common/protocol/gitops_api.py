@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from common.model import Deployment, GitOpsSource
 from common.model.base import Spec
 
@@ -20,10 +22,10 @@ class FetchProjectRequest(Spec, frozen=True, kw_only=True):
     stack: str
     follow: GitOpsSource
     key: bytes = b""
-    known: str = ""
-    hosts: str = ""
-    accounts: str = ""
-    cluster: dict[str, str] = {}
+    known_commit: str = msgspec.field(name="Known", default="")
+    known_hosts: str = msgspec.field(name="Hosts", default="")
+    credentials: str = msgspec.field(name="Accounts", default="")
+    cluster_credentials: dict[str, str] = msgspec.field(name="Cluster", default_factory=dict)
 
 
 class FetchProjectResponse(Spec, frozen=True, kw_only=True):
@@ -31,4 +33,4 @@ class FetchProjectResponse(Spec, frozen=True, kw_only=True):
 
     commit: str
     deployment: Deployment | None = None
-    hosts: str = ""
+    known_hosts: str = msgspec.field(name="Hosts", default="")

@@ -82,7 +82,7 @@ class FoundManifest(Message, frozen=True, kw_only=True):
     """Holds the manifest, if found."""
 
     manifest: Manifest | None = None
-    known: bool = False
+    repository_exists: bool = msgspec.field(name="known", default=False)
 
 
 class FindBlob(Message, frozen=True, kw_only=True):
@@ -92,7 +92,7 @@ class FindBlob(Message, frozen=True, kw_only=True):
 
 class FoundBlob(Message, frozen=True, kw_only=True):
     blob: Blob | None = None
-    known: bool = False
+    repository_exists: bool = msgspec.field(name="known", default=False)
 
 
 class PutBlob(Message, frozen=True, kw_only=True):
@@ -121,7 +121,7 @@ class PutManifest(Message, frozen=True, kw_only=True):
     blobs: list[Blob] = []
     children: list[str] = []
     subject: str = ""
-    lacking: bool = False
+    allow_missing: bool = msgspec.field(name="lacking", default=False)
 
 
 class MissingDigests(Message, frozen=True, kw_only=True):
@@ -142,8 +142,8 @@ class DeleteResult(Message, frozen=True, kw_only=True):
     """Reports the result of a deletion. `referenced_by` lists the manifests that prevented deleting a blob."""
 
     done: bool = False
-    known: bool = False
-    users: list[str] = []
+    repository_exists: bool = msgspec.field(name="known", default=False)
+    referenced_by: list[str] = msgspec.field(name="users", default_factory=list)
 
 
 class ListRequest(Message, frozen=True, kw_only=True):
@@ -157,7 +157,7 @@ class ListRequest(Message, frozen=True, kw_only=True):
 class NameList(Message, frozen=True, kw_only=True):
     names: list[str] = []
     more: bool = False
-    known: bool = True
+    repository_exists: bool = msgspec.field(name="known", default=True)
 
 
 class FindReferrers(Message, frozen=True, kw_only=True):
@@ -248,12 +248,12 @@ class RegistryUsage(Message, frozen=True, kw_only=True):
     nodes: list[NodeUsage] = []
     blobs: int = 0
     size: int = 0
-    idle: int = 0
-    thin: int = 0
+    unreferenced: int = msgspec.field(name="idle", default=0)
+    under_replicated: int = msgspec.field(name="thin", default=0)
 
 
 class ConfigureRequest(Message, frozen=True, kw_only=True):
     """Updates the registry's configuration. None leaves a value unchanged."""
 
     copies: int | None = None
-    patience: int | None = None
+    replace_after: int | None = msgspec.field(name="patience", default=None)

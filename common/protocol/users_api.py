@@ -24,8 +24,8 @@ class CredentialDigest(msgspec.Struct, frozen=True, array_like=True):
     """Identifies a token or certificate by its SHA-256. Times are in Unix seconds."""
 
     digest: bytes
-    until: float
-    noted: float
+    expires_at: float
+    last_used_at: float
 
 
 class UserRecord(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -35,7 +35,7 @@ class UserRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     name: str
     role: str
     stacks: tuple[str, ...] = ()
-    shown: tuple[CredentialDigest, ...] = ()
+    credentials: tuple[CredentialDigest, ...] = msgspec.field(name="shown", default=())
 
 
 class UsersUpdate(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -43,13 +43,13 @@ class UsersUpdate(msgspec.Struct, frozen=True, omit_defaults=True):
 
     all: bool = False
     users: list[UserRecord] = []
-    gone: list[str] = []
+    deleted: list[str] = msgspec.field(name="gone", default_factory=list)
 
 
 class CredentialUseReport(msgspec.Struct, frozen=True):
     """Reports the digests of used credentials, by user ID."""
 
-    shown: dict[str, list[bytes]]
+    digests: dict[str, list[bytes]] = msgspec.field(name="shown")
 
 
 class DashboardTokenRequest(msgspec.Struct, frozen=True):

@@ -1,7 +1,7 @@
 """Defines the session messages between a manager and a worker: MessagePack over one WebSocket (GET /shoal/v1/session).
 
 The worker starts with Hello and the manager with Welcome. FromWorker and FromManager list the other messages. The manager replies
-to each Beat with a Beat, so that the worker knows it is alive. A worker that sees a gap in `sequence` reconnects. If
+to each Heartbeat with a Heartbeat, so that the worker knows it is alive. A worker that sees a gap in `sequence` reconnects. If
 `Hello.digest` shows that the worker is up to date, the manager sends an empty Incremental instead of a Complete.
 
 A message's tag is its original class name, which a renamed class must keep for compatibility with other releases. Fields and
@@ -30,7 +30,7 @@ from common.model import (
     TaskStatus,
     Version,
     Volume,
-    VolumeHome,
+    VolumePlacement,
     VolumeState,
     WebRoute,
     WireGuard,
@@ -81,7 +81,7 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     ports: list[PortConfig] = []
     exposed: list[PortConfig] = []
     web: list[WebRoute] = []
-    wakes: bool = False
+    scales_from_zero: bool = msgspec.field(name="wakes", default=False)
     backends: list[Backend] = []
 
     @property
@@ -102,7 +102,7 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     port: int = 4789
     addresses: list[str] = []  # without prefix length
     names: list[str] = []  # of an attached container
-    shows_clients: bool = False
+    preserves_client_ip: bool = msgspec.field(name="shows_clients", default=False)
     wireguard: WireGuard | None = None
 
 
@@ -132,7 +132,7 @@ class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     `probe_token` identifies this cluster, and proxies serve it at CLUSTER_PROBE_PATH (common/web/service_routes.py).
     """
 
-    mark: str = ""
+    probe_token: str = msgspec.field(name="mark", default="")
     thumbprint: str = ""
     trusted: list[str] = []
     proxy_protocol: bool = False
@@ -165,7 +165,7 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     volumes: dict[str, Volume] = {}
     certificates: dict[str, Certificate] = {}
     web: dict[str, WebSettings] = {}
-    homes: dict[str, VolumeHome] = {}
+    homes: dict[str, VolumePlacement] = {}
     targets: dict[str, Target] = {}
 
 
@@ -175,7 +175,8 @@ class Hello(Message, frozen=True, kw_only=True):
     protocol: int = PROTOCOL
     digest: str = ""  # of the assignments that the worker holds
     sequence: int = 0
-    guests: list[str] = []  # IDs of containers that are, or are about to be, attached to cluster networks
+    # IDs of containers that are, or are about to be, attached to cluster networks
+    attached_containers: list[str] = msgspec.field(name="guests", default_factory=list)
     instance: str = ""  # random ID of this daemon run
 
 
@@ -188,21 +189,21 @@ class StatusBatch(Message, frozen=True, kw_only=True):
     updates: list[TaskUpdate]
 
 
-class Report(Message, frozen=True, kw_only=True):
+class DescriptionUpdate(Message, frozen=True, kw_only=True, tag="Report"):
     """Reports a change in the node's description."""
 
     description: NodeDescription
 
 
-class Beat(Message, frozen=True, kw_only=True):
-    """Carries a heartbeat. A manager's Beat can change the `heartbeat` and `silence_timeout` set by Welcome.
+class Heartbeat(Message, frozen=True, kw_only=True, tag="Beat"):
+    """Carries a heartbeat. A manager's heartbeat can change the `heartbeat` and `silence_timeout` set by Welcome.
 
     `at` is the worker's send time in CLOCK_BOOTTIME seconds. A manager echoes the `at` of the last heartbeat known to the leader, or 0
     if there is none.
     """
 
     heartbeat: float = 0.0
-    silence: float = 0.0
+    silence_timeout: float = msgspec.field(name="silence", default=0.0)
     at: float = 0.0
 
 
@@ -263,7 +264,7 @@ class NetworkRequest(Message, frozen=True, kw_only=True):
     networks: list[str] = []
     repair: bool = False
     digest: str = ""
-    whole: bool = False
+    all_checks: bool = msgspec.field(name="whole", default=False)
 
 
 class NetworkReport(Message, frozen=True, kw_only=True):
@@ -277,8 +278,8 @@ class NetworkReport(Message, frozen=True, kw_only=True):
     differences: list[Difference] = []
     error: str = ""
     findings: list[Finding] = []
-    began: float = 0.0
-    ended: float = 0.0
+    started_at: float = msgspec.field(name="began", default=0.0)
+    finished_at: float = msgspec.field(name="ended", default=0.0)
 
 
 class EndpointsApplied(Message, frozen=True, kw_only=True, tag="Told"):
@@ -331,8 +332,8 @@ class LoadRequest(Message, frozen=True, kw_only=True):
 
     id: str = ""
     tasks: list[str] = []
-    numbers: dict[str, MetricRequest] = {}
-    visits: list[str] = []
+    metrics: dict[str, MetricRequest] = msgspec.field(name="numbers", default_factory=dict)
+    idle_services: list[str] = msgspec.field(name="visits", default_factory=list)
 
 
 class LoadReport(Message, frozen=True, kw_only=True):
@@ -346,14 +347,15 @@ class LoadReport(Message, frozen=True, kw_only=True):
     id: str
     at: float
     tasks: dict[str, tuple[int, int]] = {}
-    numbers: dict[str, float | str] = {}
+    metrics: dict[str, float | str] = msgspec.field(name="numbers", default_factory=dict)
     idle: dict[str, float] = {}
 
 
 class Welcome(Message, frozen=True, kw_only=True):
     node_id: str
     heartbeat: float  # seconds between Beats
-    silence: float = 2.0  # seconds without a message after which the worker tries another manager
+    # seconds without a message after which the worker tries another manager
+    silence_timeout: float = msgspec.field(name="silence", default=2.0)
 
 
 class MembershipUpdate(Message, frozen=True, kw_only=True, tag="Membership"):
@@ -400,7 +402,7 @@ class IncomingBlob(msgspec.Struct, frozen=True, array_like=True):
     upstream: bool = False
 
 
-class Holds(Message, frozen=True, kw_only=True):
+class BlobInventory(Message, frozen=True, kw_only=True, tag="Holds"):
     """Reports by raw digest the blobs that the worker has gained or lost since its last report.
 
     Any node may fetch `public` blobs, while `private` ones require proof of access.
@@ -417,7 +419,7 @@ class BlobSourceRequest(Message, frozen=True, kw_only=True, tag="Ask"):
 
     id: str
     digest: bytes
-    proved: bool = False
+    authorized: bool = msgspec.field(name="proved", default=False)
     public: bool = False
     avoid: list[str] = []
     upstream: bool = True
@@ -434,7 +436,7 @@ class BlobSourceReply(Message, frozen=True, kw_only=True, tag="Source"):
     upstream: bool = False
 
 
-class Recount(Message, frozen=True, kw_only=True):
+class BlobInventoryRequest(Message, frozen=True, kw_only=True, tag="Recount"):
     """Requests a full report of the worker's blobs, because the managers have lost their index."""
 
 
@@ -445,11 +447,11 @@ class Unknown(Message, frozen=True, kw_only=True):
 FromWorker = (
     Hello
     | StatusBatch
-    | Report
-    | Beat
+    | DescriptionUpdate
+    | Heartbeat
     | LogChunk
     | NetworkReport
-    | Holds
+    | BlobInventory
     | BlobSourceRequest
     | EndpointsApplied
     | Drain
@@ -461,7 +463,7 @@ FromWorker = (
 FromManager = (
     Welcome
     | MembershipUpdate
-    | Beat
+    | Heartbeat
     | Complete
     | Incremental
     | LogRequest
@@ -470,7 +472,7 @@ FromManager = (
     | NetworkRequest
     | LoadRequest
     | BlobSourceReply
-    | Recount
+    | BlobInventoryRequest
     | Drained
     | Unknown
 )

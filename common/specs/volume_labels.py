@@ -14,7 +14,7 @@ import shlex
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from common.model.volume_placement import VolumeHomeSpec
+from common.model.volume_placement import VolumePlacementSpec
 from common.notation.backups import parse_backup
 from common.notation.units import parse_duration
 
@@ -28,14 +28,14 @@ def placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in labels.items() if name in PLACEMENT_LABELS}
 
 
-def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumeHomeSpec:
+def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumePlacementSpec:
     """Build a volume's spec from its labels. Raises ValueError."""
     fields = {
         _SPEC_FIELDS.get(key, key): _parse_label(key, labels[label])
         for key in _PARSERS
         if (label := f"{LABEL_PREFIX}{key}") in labels
     }
-    return VolumeHomeSpec(name=name, **fields)
+    return VolumePlacementSpec(name=name, **fields)
 
 
 def _parse_label(key: str, text: str) -> Any:

@@ -35,7 +35,7 @@ _ACCESS_FIELDS = ("users", "allow", "exact")
 class TraefikRoutes(NamedTuple):
     """Holds the routes. `notes` has a warning for each unsupported label and each skipped router."""
 
-    addresses: tuple[WebRoute, ...] = ()
+    routes: tuple[WebRoute, ...] = ()
     notes: tuple[str, ...] = ()
 
 
@@ -50,34 +50,34 @@ class Middleware(NamedTuple):
 class RouteCandidate(NamedTuple):
     """Holds a route produced by one router. `redirect_only` means that the router only redirects to HTTPS."""
 
-    address: WebRoute
+    route: WebRoute
     priority: int
-    onward: bool
+    redirect_only: bool
     entry_points: frozenset[str]
 
 
 class Restriction(NamedTuple):
     """Requests that a skipped router might protect. Other routes must not serve them. No entry points means all of them."""
 
-    place: HostPath
+    scope: HostPath
     priority: int
     entry_points: frozenset[str]
 
     def overrides(self, candidate: RouteCandidate) -> bool:
         """Return whether Traefik could give some of the route's requests to the skipped router."""
-        route, scope = candidate.address, self.place
-        if scope.host not in ("", route.host) or not (candidate.onward or self._shares_entry_point(candidate)):
+        route, scope = candidate.route, self.scope
+        if scope.host not in ("", route.host) or not (candidate.redirect_only or self._shares_entry_point(candidate)):
             return False
         if route.path == scope.path:
             return True
         is_below = not scope.exact and route.path.startswith(f"{scope.path}/")
-        return is_below and (candidate.onward or self.priority >= candidate.priority)
+        return is_below and (candidate.redirect_only or self.priority >= candidate.priority)
 
     def _shares_entry_point(self, candidate: RouteCandidate) -> bool:
         if not self.entry_points or not candidate.entry_points or self.entry_points & candidate.entry_points:
             return True
         # Traefik's static configuration often redirects the whole HTTP entry point to the HTTPS one.
-        return candidate.address.tls == TLS_OFF and any(map(_TLS_ENTRY_POINT.search, self.entry_points))
+        return candidate.route.tls == TLS_OFF and any(map(_TLS_ENTRY_POINT.search, self.entry_points))
 
 
 @lru_cache(maxsize=1000)
@@ -155,9 +155,9 @@ class _Translator:
     ) -> tuple[WebRoute, ...]:
         """Add a blocked route for each restricted path, whose requests would otherwise match a shorter path of any service."""
         routes = {route.host_path: route for route in merged}
-        by_host = {candidate.address.host: candidate.address for candidate in candidates}
+        by_host = {candidate.route.host: candidate.route for candidate in candidates}
         for host, path, _ in dict.fromkeys(
-            restriction.place for restriction in self._restrictions if restriction.place.path
+            restriction.scope for restriction in self._restrictions if restriction.scope.path
         ):
             for name in (host,) if host else by_host:
                 sibling = by_host.get(name, WebRoute(tls=TLS_OFF))  # plain HTTP needs no certificate
@@ -211,17 +211,17 @@ class _Translator:
         """Yield one route per host and path, from the router that Traefik would pick. Plain HTTP stays enabled if a router serves it."""
         groups: defaultdict[str, list[RouteCandidate]] = defaultdict(list)
         for c in candidates:
-            groups[c.address.host_path].append(c)
+            groups[c.route.host_path].append(c)
         for host_path, group in groups.items():
-            serving = [c for c in group if not c.onward] or group
-            route = max(serving, key=lambda c: (c.address.tls != TLS_OFF, c.priority)).address
-            if any(getattr(c.address, name) != getattr(route, name) for c in serving for name in _ACCESS_FIELDS):
+            serving = [c for c in group if not c.redirect_only] or group
+            route = max(serving, key=lambda c: (c.route.tls != TLS_OFF, c.priority)).route
+            if any(getattr(c.route, name) != getattr(route, name) for c in serving for name in _ACCESS_FIELDS):
                 self._notes.append(f"{host_path} is not routed because its routers have different access rules")
                 self._restrictions.append(Restriction(HostPath(route.host, route.path, exact=True), 0, frozenset()))
                 continue
             if any(restriction.overrides(c) for restriction in self._restrictions for c in serving):
                 route = replace(route, maintenance=True)
-            tls_modes = {c.address.tls for c in group}
+            tls_modes = {c.route.tls for c in group}
             yield replace(route, tls=TLS_BOTH if len(tls_modes) > 1 else route.tls)
 
 

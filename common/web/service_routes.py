@@ -42,7 +42,7 @@ def explicit_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
             routes = (*routes, *label_routes(spec))
     if spec.traefik:
         defined = {route.host_path for route in routes}
-        routes = (*routes, *(route for route in traefik_routes(spec).addresses if route.host_path not in defined))
+        routes = (*routes, *(route for route in traefik_routes(spec).routes if route.host_path not in defined))
     return tuple(normalize_routes(routes))
 
 
@@ -70,7 +70,7 @@ def traefik_routes(spec: ServiceSpec) -> TraefikRoutes:
     container = spec.task_template.container_spec
     labels = {**(container.labels if container else {}), **spec.labels}
     routes = translate_labels(frozenset((name, text) for name, text in labels.items() if is_traefik_label(name)))
-    if routes.addresses and spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr":
+    if routes.routes and spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr":
         return TraefikRoutes(
             notes=("Traefik labels are ignored because routes are not supported with endpoint mode dnsrr",)
         )

@@ -78,8 +78,8 @@ def run(*command: str, stdin: str | None = None, timeout: float = 120) -> str:
     except subprocess.TimeoutExpired:
         raise LabError(f"command timed out after {timeout:.0f}s: {' '.join(command)}") from None
     if done.returncode:
-        said = (done.stderr or done.stdout).strip()
-        raise LabError(f"command failed with exit code {done.returncode}: {' '.join(command)}\n{said}")
+        output = (done.stderr or done.stdout).strip()
+        raise LabError(f"command failed with exit code {done.returncode}: {' '.join(command)}\n{output}")
     return done.stdout
 
 

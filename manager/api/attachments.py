@@ -51,17 +51,21 @@ class AttachmentsApi(Endpoints):
             node = require_object(view, Node, body.node_id)
             network = _find_attachable_network(view, body.network)
             others = [
-                attached for attached in node.guests if not _is_attachment(attached, body.container_id, network.id)
+                attached
+                for attached in node.attached_containers
+                if not _is_attachment(attached, body.container_id, network.id)
             ]
             # The container may still hold an address if its worker crashed before detaching it. Treat that address as free.
-            allocator = AddressAllocator(view, network, but=body.container_id)
+            allocator = AddressAllocator(view, network, exclude=body.container_id)
             attached = AttachedContainer(
                 container_id=body.container_id,
                 network_id=network.id,
                 addresses=allocator.allocate_requested(body.addresses),
                 names=body.names,
             )
-            return [Put(replace(node, guests=[*others, attached]))], AttachResponse(network=network, guest=attached)
+            return [Put(replace(node, attached_containers=[*others, attached]))], AttachResponse(
+                network=network, container=attached
+            )
 
         return http.json_response(await self._context.transact(build))
 
@@ -72,8 +76,12 @@ class AttachmentsApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             node = require_object(view, Node, body.node_id)
-            remaining = [c for c in node.guests if not _is_attachment(c, body.container_id, body.network_id)]
-            return [Put(replace(node, guests=remaining))] if remaining != node.guests else [], None
+            remaining = [
+                c for c in node.attached_containers if not _is_attachment(c, body.container_id, body.network_id)
+            ]
+            return [
+                Put(replace(node, attached_containers=remaining))
+            ] if remaining != node.attached_containers else [], None
 
         return await self._commit_and_respond(build)
 

@@ -96,7 +96,7 @@ class BackupTargetsApi(Endpoints):
             check_restore_destination(view, body.restored, node.id if node else self._context.node_id)
         return http.json_response(
             BackupSite(
-                place=NodeLocation(**node_location_fields(self._context, node)) if node else None,
+                node=NodeLocation(**node_location_fields(self._context, node)) if node else None,
                 target=unseal_backup_target(view, self._context.vault.unseal, target) if target else None,
             )
         )
@@ -113,17 +113,17 @@ def promote_restored_volume(view: View, name: str, node_id: str) -> Sequence[Cha
     """Return the changes that make `node_id` the primary of a restored volume. Raises Conflict."""
     check_restore_destination(view, name, node_id)
     placement = find_placement(view, name)
-    if placement is None or placement.node_id == node_id:
+    if placement is None or placement.primary == node_id:
         return []
-    states = {placement.node_id: VolumeState(number=placement.number), **placement.states}
+    states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
     return [Put(promote_replica(replace(placement, states=states), node_id))]
 
 
 def check_restore_destination(view: View, name: str, node_id: str) -> None:
     """Raise Conflict if the volume's primary is another node that is ready, or if the destination node is not ready."""
     placement, node = find_placement(view, name), view.get(Node, node_id)
-    if placement and placement.node_id != node_id and is_node_ready(view, placement.node_id):
-        primary = describe_nodes(view, (placement.node_id,))
+    if placement and placement.primary != node_id and is_node_ready(view, placement.primary):
+        primary = describe_nodes(view, (placement.primary,))
         raise Conflict(
             f"the primary of volume {name} is {primary}: restore it on that node, or choose another name with --to",
             ("volume", name),
@@ -140,7 +140,7 @@ def find_volume_node(view: View, request: BackupSiteRequest, local_id: str) -> N
     nodes qualify.
     """
     placement = find_placement(view, request.volume) if request.volume else None
-    if placement is not None and (node := view.get(Node, placement.node_id)):
+    if placement is not None and (node := view.get(Node, placement.primary)):
         return node
     nodes = view.find(Node, "volume", request.volume) if request.volume else ()
     if not nodes or any(node.id == local_id for node in nodes):

@@ -42,7 +42,10 @@ class RebalanceApi(Endpoints):
         """Return the rebalancing state. With `plan`, include the next moves, which requires a scan of all tasks."""
         view = self._context.view
         cluster = next(iter(view.all(Cluster)))
-        response: serializers.Json = {"Always": cluster.rebalances, "UnderWay": cluster.rebalancing is not None}
+        response: serializers.Json = {
+            "Always": cluster.auto_rebalance,
+            "UnderWay": cluster.rebalancing_since is not None,
+        }
         if http.query_bool(request, "plan"):
             response["Moves"] = [
                 _move_json(view, move) for move in plan_moves(view, NodeLoadCache().node_loads(view), MAX_LISTED_MOVES)
@@ -54,11 +57,11 @@ class RebalanceApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             cluster = next(iter(view.all(Cluster)))
-            always = cluster.rebalances if body.always is None else body.always
+            always = cluster.auto_rebalance if body.always is None else body.always
             if body.now or always:
                 check_managers_support(view, REBALANCING, "rebalancing")
-            started_at = view.now if body.now else cluster.rebalancing
-            changed = replace(cluster, rebalances=always, rebalancing=started_at)
+            started_at = view.now if body.now else cluster.rebalancing_since
+            changed = replace(cluster, auto_rebalance=always, rebalancing_since=started_at)
             return [Put(changed)] if changed != cluster else [], None
 
         return await self._commit_and_respond(build)

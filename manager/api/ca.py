@@ -73,10 +73,10 @@ class NodeCertificateApi(Endpoints):
         if body.availability not in ("active", "pause", "drain"):
             raise InvalidArgument(f"invalid Availability: {body.availability!r}: use active, pause or drain")
         if role == "manager":
-            check_new_manager(self._context.store.view(), f"node {body.hostname}", body.knows)
+            check_new_manager(self._context.store.view(), f"node {body.hostname}", body.features)
         spec = NodeSpec(role=role, availability=body.availability)
         description = NodeDescription(hostname=body.hostname)
-        node = Node(id=object_id(), spec=spec, description=description, manages=role == "manager")
+        node = Node(id=object_id(), spec=spec, description=description, was_manager=role == "manager")
         response = await self._issue_certificate(cluster, node, body.csr)
 
         def build(view: View) -> tuple[Sequence[Change], None]:

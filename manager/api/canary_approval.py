@@ -38,7 +38,7 @@ class CanaryApprovalApi(Endpoints):
 def _check_approvable(service: Service) -> None:
     """Raise Conflict if there is no canary or it has failed. A canary that is still starting can be approved."""
     name, status = service.spec.name, service.update_status
-    if service.trial is None:
+    if service.canary_state is None:
         raise Conflict(f"service {name} has no update awaiting approval", ("service", service.id))
     if status and is_update_paused(service) and not awaits_approval(service):
         hint = f"update the service again or run `shoal service rollback {name}`"

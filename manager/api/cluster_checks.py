@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from common.identity.certificate import Certificate, parse_pem_bundle
-from common.model import Cluster, Node, Receiver, RegistryAccount, RegistryContent, Service, WebCertificate
+from common.model import Cluster, ClusterCredentials, Node, Receiver, RegistryContent, Service, WebCertificate
 from common.protocol.checkup import ERROR, WARNING, Finding, expiry_findings
 from manager.api import volume_checks
 from manager.api.web_details import PORT_CONFLICT_HINT
@@ -26,25 +26,25 @@ class ClusterState(NamedTuple):
     """The input to a cluster check. `uses_raft` is false for an etcd store."""
 
     view: View
-    leads: bool = True
-    votes: bool = True
+    has_leader: bool = True
+    uses_raft: bool = True
 
 
 Check = Callable[[ClusterState], Iterable[Finding]]
 
 
-def leader(state: ClusterState) -> Iterator[Finding]:
-    if not state.leads:
+def check_leader(state: ClusterState) -> Iterator[Finding]:
+    if not state.has_leader:
         hint = "start the managers that are down; if they are permanently lost, see docs/cluster.md on recovering from quorum loss"
         yield Finding(level=ERROR, topic="quorum", text=NO_LEADER_MESSAGE, next=hint)
 
 
-def quorum(state: ClusterState) -> Iterator[Finding]:
+def check_quorum(state: ClusterState) -> Iterator[Finding]:
     managers = [node for node in state.view.all(Node) if node.manager_status is not None]
     unreachable = [
         node for node in managers if node.manager_status and node.manager_status.reachability == "unreachable"
     ]
-    if not state.leads or not state.votes:
+    if not state.has_leader or not state.uses_raft:
         return
     spare = len(managers) - len(unreachable) - (len(managers) // 2 + 1)
     if unreachable:
@@ -59,7 +59,7 @@ def quorum(state: ClusterState) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="quorum", text=text, next="use `shoal node promote` to reach 3 managers")
 
 
-def nodes(state: ClusterState) -> Iterator[Finding]:
+def check_nodes(state: ClusterState) -> Iterator[Finding]:
     for node in state.view.all(Node):
         if node.status.state == "down":
             reason = f": {node.status.message}" if node.status.message else ""
@@ -75,7 +75,7 @@ def removal_commands(view: View, node: Node) -> str:
     return f"{demote}`shoal node rm {name}`"
 
 
-def versions(state: ClusterState) -> Iterator[Finding]:
+def check_versions(state: ClusterState) -> Iterator[Finding]:
     by_version: dict[str, list[Node]] = {}
     for node in state.view.all(Node):
         if version := node.description.engine.engine_version.rpartition("+shoal.")[2]:
@@ -90,13 +90,13 @@ def versions(state: ClusterState) -> Iterator[Finding]:
         )
 
 
-def releases(state: ClusterState) -> Iterator[Finding]:
+def check_releases(state: ClusterState) -> Iterator[Finding]:
     """Report managers whose release is too old to read the current state."""
     for node in state.view.all(Node):
         is_unreachable = node.manager_status is not None and node.manager_status.reachability == "unreachable"
         if (
             is_unreachable
-            and (unreadable := describe_unreadable_objects(state.view, node.description.task_fields))
+            and (unreadable := describe_unreadable_objects(state.view, node.description.features))
             and node.status.state == "ready"
         ):
             text = f"the manager on this node keeps exiting because its older release does not support {unreadable}"
@@ -104,7 +104,7 @@ def releases(state: ClusterState) -> Iterator[Finding]:
             yield Finding(level=ERROR, topic="versions", text=text, next=hint, node=node_name(node))
 
 
-def certificates(state: ClusterState) -> Iterator[Finding]:
+def check_certificates(state: ClusterState) -> Iterator[Finding]:
     for cluster in state.view.all(Cluster):
         roots = cluster.tls_info.trust_root
         if roots and cluster.root_rotation is None:
@@ -113,7 +113,7 @@ def certificates(state: ClusterState) -> Iterator[Finding]:
             yield from expiry_findings("the cluster's root CA", earliest, state.view.now.timestamp(), hint)
 
 
-def ports(state: ClusterState) -> Iterator[Finding]:
+def check_ports(state: ClusterState) -> Iterator[Finding]:
     for node in state.view.all(Node):
         if taken := node.description.taken_ports:
             hint = "find the process with `ss -lntup` on that node and stop it, or publish another port"
@@ -126,7 +126,7 @@ def ports(state: ClusterState) -> Iterator[Finding]:
             )
 
 
-def services(state: ClusterState) -> Iterator[Finding]:
+def check_services(state: ClusterState) -> Iterator[Finding]:
     for service in sorted(state.view.all(Service), key=lambda service: service.spec.name):
         yield from service_findings(state.view, service)
 
@@ -134,7 +134,7 @@ def services(state: ClusterState) -> Iterator[Finding]:
 def service_findings(view: View, service: Service) -> Iterator[Finding]:
     health, name = assess_health(view, service), service.spec.name
     if health.state not in (HEALTHY, CONVERGING):
-        text = f"service {name} has {health.running} of {health.wanted} tasks running: {health.why}"
+        text = f"service {name} has {health.running} of {health.desired} tasks running: {health.reason}"
         yield Finding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}`")
     elif awaits_approval(service):
         text = f"an update of service {name} is awaiting approval"
@@ -146,11 +146,11 @@ def service_findings(view: View, service: Service) -> Iterator[Finding]:
         )
 
 
-def messages(known: ClusterState) -> Iterator[Finding]:
+def check_messages(known: ClusterState) -> Iterator[Finding]:
     for receiver in known.view.all(Receiver):
-        if receiver.trouble:
+        if receiver.error:
             name = receiver.spec.name
-            text = f"notifications to {name} have been failing since {receiver.failing_since:%Y-%m-%d %H:%M} UTC: {receiver.trouble}"
+            text = f"notifications to {name} have been failing since {receiver.failing_since:%Y-%m-%d %H:%M} UTC: {receiver.error}"
             yield Finding(
                 level=WARNING,
                 topic="messages",
@@ -159,19 +159,19 @@ def messages(known: ClusterState) -> Iterator[Finding]:
             )
 
 
-def accounts(state: ClusterState) -> Iterator[Finding]:
-    for account in sorted(state.view.all(RegistryAccount), key=lambda account: account.spec.name):
-        if account.trouble:
+def check_accounts(state: ClusterState) -> Iterator[Finding]:
+    for account in sorted(state.view.all(ClusterCredentials), key=lambda account: account.spec.name):
+        if account.error:
             name = account.spec.name
             text = (
                 f"the cluster's credentials for {name} have been failing since "
-                f"{account.failing_since:%Y-%m-%d %H:%M} UTC: {account.trouble}"
+                f"{account.failing_since:%Y-%m-%d %H:%M} UTC: {account.error}"
             )
             hint = f"replace them with `shoal registry login {name}`; until then, image pulls for new tasks may fail"
             yield Finding(level=WARNING, topic="accounts", text=text, next=hint)
 
 
-def addresses(state: ClusterState) -> Iterator[Finding]:
+def check_addresses(state: ClusterState) -> Iterator[Finding]:
     for warnings in (subnet_overlap_warnings(state.view), ingress_exhaustion_warnings(state.view)):
         for node_id, text in warnings.items():
             if node := state.view.get(Node, node_id):
@@ -179,34 +179,34 @@ def addresses(state: ClusterState) -> Iterator[Finding]:
                 yield Finding(level=WARNING, topic="addresses", text=text, node=node_name(node))
 
 
-def web(cluster: ClusterState) -> Iterator[Finding]:
+def check_web(cluster: ClusterState) -> Iterator[Finding]:
     """Report certificates that cannot be issued or renewed, and nodes whose proxy does not serve routes."""
     view, now = cluster.view, cluster.view.now
     if not view.sizes(Service, "web"):
         return
-    overdue = [c for c in view.all(WebCertificate) if c.trouble and c.until - now < (c.until - c.since) / 4]
+    overdue = [c for c in view.all(WebCertificate) if c.error and c.not_after - now < (c.not_after - c.not_before) / 4]
     if overdue:
-        first = min(overdue, key=lambda c: c.until)
+        first = min(overdue, key=lambda c: c.not_after)
         names = summarize_names(sorted(c.spec.name for c in overdue))
-        missing = f"expired on {first.until:%Y-%m-%d}" if first.chain else "not issued yet"
-        state = f"earliest expiry {first.until:%Y-%m-%d}" if first.until > now else missing
-        text = f"cannot obtain certificates for {names} ({state}): {first.trouble}"
+        missing = f"expired on {first.not_after:%Y-%m-%d}" if first.chain else "not issued yet"
+        state = f"earliest expiry {first.not_after:%Y-%m-%d}" if first.not_after > now else missing
+        text = f"cannot obtain certificates for {names} ({state}): {first.error}"
         hint = f"fix the cause, then retry with `shoal web renew {first.spec.name}`"
-        yield Finding(level=WARNING if first.until > now else ERROR, topic="web", text=text, next=hint)
+        yield Finding(level=WARNING if first.not_after > now else ERROR, topic="web", text=text, next=hint)
     for node in view.all(Node):
-        if node.description.web and node.status.state != "down":
-            text = f"the proxy on this node is not serving routes: {node.description.web}"
+        if node.description.proxy_error and node.status.state != "down":
+            text = f"the proxy on this node is not serving routes: {node.description.proxy_error}"
             yield Finding(level=WARNING, topic="web", text=text, next=PORT_CONFLICT_HINT, node=node_name(node))
 
 
-def registry(state: ClusterState) -> Iterator[Finding]:
+def check_registry(state: ClusterState) -> Iterator[Finding]:
     if count := sum(not is_fully_replicated(state.view, content) for content in state.view.all(RegistryContent)):
         text = f"under-replicated blobs in the cluster registry: {count}"
         hint = "no action is needed if the count is falling; otherwise check pending nodes with `shoal registry df`"
         yield Finding(level=WARNING, topic="registry", text=text, next=hint)
 
 
-def data(state: ClusterState) -> Iterator[Finding]:
+def check_data(state: ClusterState) -> Iterator[Finding]:
     yield from volume_checks.check_replicas(state.view)
     yield from volume_checks.check_stranded_volumes(state.view)
 
@@ -216,18 +216,18 @@ def _format_node_names(members: Iterable[Node]) -> str:
 
 
 CHECKS: tuple[Check, ...] = (
-    leader,
-    quorum,
-    nodes,
-    versions,
-    releases,
-    certificates,
-    ports,
-    services,
-    messages,
-    accounts,
-    addresses,
-    web,
-    registry,
-    data,
+    check_leader,
+    check_quorum,
+    check_nodes,
+    check_versions,
+    check_releases,
+    check_certificates,
+    check_ports,
+    check_services,
+    check_messages,
+    check_accounts,
+    check_addresses,
+    check_web,
+    check_registry,
+    check_data,
 )

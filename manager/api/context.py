@@ -35,8 +35,8 @@ class Context:
     vault: Vault
     group: ConsensusGroup
     node_id: str
-    pools: Sequence[str]
-    names: HostnameChecker = field(default_factory=HostnameChecker)
+    address_pools: Sequence[str]
+    hostname_checker: HostnameChecker = field(default_factory=HostnameChecker)
 
     @property
     def view(self) -> View:

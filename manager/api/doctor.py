@@ -61,7 +61,7 @@ class DoctorApi(Endpoints):
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         web_findings, responses = await asyncio.gather(
-            await_check("web routes", check_web_routes(view, nodes, self._context.names)),
+            await_check("web routes", check_web_routes(view, nodes, self._context.hostname_checker)),
             asyncio.gather(*(self._check_node(node, body, slots) for node in nodes)),
         )
         unreachable, findings = {}, [*findings, *web_findings]
@@ -71,7 +71,7 @@ class DoctorApi(Endpoints):
             else:
                 findings += [replace(finding, node=node_name(node)) for finding in response]
         checked = sorted(node_name(node) for node in nodes if node.id not in unreachable)
-        return http.json_response(ClusterCheckup(nodes=checked, findings=findings, silent=unreachable))
+        return http.json_response(ClusterCheckup(nodes=checked, findings=findings, unreachable=unreachable))
 
     async def _check_node(
         self, node: Node, body: CheckupRequest, slots: asyncio.Semaphore
@@ -79,12 +79,12 @@ class DoctorApi(Endpoints):
         async with slots:
             sent_at = time.time()
             report = await request_node_report(
-                self._context, node, wire.NetworkRequest(id="", repair=body.repair, whole=True)
+                self._context, node, wire.NetworkRequest(id="", repair=body.repair, all_checks=True)
             )
             if isinstance(report, UnreachableNode):
                 return report
             findings = [*findings_from_report(report, sent_at, time.time())]
-            return [*findings, *await check_peer_port(node.description.peers)]
+            return [*findings, *await check_peer_port(node.description.peer_address)]
 
 
 def _unreachable_finding(node: UnreachableNode) -> Finding:
@@ -93,9 +93,9 @@ def _unreachable_finding(node: UnreachableNode) -> Finding:
     return Finding(level=UNKNOWN, topic="nodes", text=text, next=hint, node=node.node)
 
 
-async def check_peer_port(peers: str) -> list[Finding]:
+async def check_peer_port(address: str) -> list[Finding]:
     """Check that this manager can connect to a node's peer port (host:port), which serves images and container access."""
-    host, _, port = peers.rpartition(":")
+    host, _, port = address.rpartition(":")
     if not host:
         return []
     try:
@@ -106,7 +106,7 @@ async def check_peer_port(peers: str) -> list[Finding]:
         text = f"the manager cannot connect to port {port} on this node: {str(error) or 'timed out'}"
         hint = f"open port {port}/TCP to all nodes; until then, managers cannot reach this node's task containers"
         if isinstance(error, ConnectionRefusedError):
-            hint = f"nothing is listening on {peers}: check `journalctl -u shoald` on that node, then run `systemctl restart shoald`"
+            hint = f"nothing is listening on {address}: check `journalctl -u shoald` on that node, then run `systemctl restart shoald`"
         return [Finding(level=WARNING, topic="ports", text=text, next=hint)]
     return []
 
@@ -119,8 +119,8 @@ def findings_from_report(report: wire.NetworkReport, sent_at: float, received_at
         yield Finding(
             level=UNKNOWN, topic="network", text=report.error, next="check `journalctl -u shoald` on that node"
         )
-    if report.ended:
-        yield from clock_skew_findings(report.ended - received_at, sent_at - report.began)
+    if report.finished_at:
+        yield from clock_skew_findings(report.finished_at - received_at, sent_at - report.started_at)
     else:
         text = "only the network was checked, because this node runs an older version of Shoal"
         yield Finding(level=UNKNOWN, topic="versions", text=text, next="upgrade the node: see docs/upgrade.md")

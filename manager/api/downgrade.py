@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from aiohttp import web
 
 from common.api import http
-from common.model import Stack, VolumeHome
+from common.model import Stack, VolumePlacement
 from common.model.feature_gates import CONTAINER_EXTENSIONS, RECEIVERS, USERS, VOLUME_PLACEMENTS, WEB
 from manager.api.context import Endpoints
 from manager.store.base import Change, Delete, View
@@ -33,4 +33,4 @@ def _downgrade_changes(view: View) -> tuple[Sequence[Change], dict[str, str]]:
         "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB)),
         "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS)),
     }
-    return [*map(Delete, view.all(Stack)), *map(Delete, view.all(VolumeHome))], response
+    return [*map(Delete, view.all(Stack)), *map(Delete, view.all(VolumePlacement))], response

@@ -10,7 +10,18 @@ import msgspec
 from aiohttp import web
 
 from common.api import http
-from common.model import Config, Network, Node, RegistryAccount, Secret, Service, Task, User, VolumeHome, WebCertificate
+from common.model import (
+    ClusterCredentials,
+    Config,
+    Network,
+    Node,
+    Secret,
+    Service,
+    Task,
+    User,
+    VolumePlacement,
+    WebCertificate,
+)
 from common.model.kinds import kind_noun
 from common.model.service import ScalingStatus
 from manager.api.context import Endpoints
@@ -19,9 +30,13 @@ from manager.state.lookup import node_name, object_names
 from manager.state.runs import COMPLETE, FAILED
 from manager.store.base import ObjectChange, StoredObject, View
 
-EVENT_KINDS = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumeHome, RegistryAccount)
+EVENT_KINDS = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumePlacement, ClusterCredentials)
 # Other kinds use their lowercase class name as the event type.
-_EVENT_TYPES: dict[type[Any], str] = {WebCertificate: "certificate", VolumeHome: "volume", RegistryAccount: "registry"}
+_EVENT_TYPES: dict[type[Any], str] = {
+    WebCertificate: "certificate",
+    VolumePlacement: "volume",
+    ClusterCredentials: "registry",
+}
 
 
 class EventsApi(Endpoints):
@@ -42,7 +57,7 @@ def change_events(change: ObjectChange) -> Iterator[dict[str, Any]]:
     """Yield the event for a store change, unless only internal fields changed."""
     subject = change.object
     if not isinstance(subject, EVENT_KINDS) or (
-        isinstance(subject, VolumeHome) and None in (change.before, change.after)
+        isinstance(subject, VolumePlacement) and None in (change.before, change.after)
     ):
         return  # nodes report volume creation and removal
     action = "create" if change.before is None else "remove" if change.after is None else "update"
@@ -95,17 +110,19 @@ def _update_attributes(before: Any, after: Any) -> dict[str, str]:
             _add_if_changed(attrs, "state", before.status.state, after.status.state)
             _add_if_changed(attrs, "availability", before.spec.availability, after.spec.availability)
             _add_if_changed(attrs, "role", before.spec.role, after.spec.role)
-            _add_if_changed(attrs, "web", before.description.web, after.description.web)
-        case VolumeHome():
-            _add_if_changed(attrs, "home", before.node_id, after.node_id)
-            _add_if_changed(attrs, "moving", before.moving, after.moving)
-            _add_if_changed(attrs, "note", before.note, after.note)
+            _add_if_changed(attrs, "web", before.description.proxy_error, after.description.proxy_error)
+        case VolumePlacement():
+            _add_if_changed(attrs, "home", before.primary, after.primary)
+            _add_if_changed(attrs, "moving", before.move_target, after.move_target)
+            _add_if_changed(attrs, "note", before.abort_reason, after.abort_reason)
             return attrs
-        case RegistryAccount():
-            _add_if_changed(attrs, "state", *("failing" if obj.trouble else "ok" for obj in (before, after)))
+        case ClusterCredentials():
+            _add_if_changed(attrs, "state", *("failing" if obj.error else "ok" for obj in (before, after)))
         case WebCertificate():
-            _add_if_changed(attrs, "until", *(f"{obj.until:%Y-%m-%d}" if obj.chain else "" for obj in (before, after)))
-            _add_if_changed(attrs, "trouble", before.trouble, after.trouble)
+            _add_if_changed(
+                attrs, "until", *(f"{obj.not_after:%Y-%m-%d}" if obj.chain else "" for obj in (before, after))
+            )
+            _add_if_changed(attrs, "trouble", before.error, after.error)
     return attrs or ({"spec": "changed"} if before.spec != after.spec else {})
 
 
@@ -122,7 +139,7 @@ def _replicas(service: Service) -> str:
 def _autoscale_message(before: Service, after: Service) -> str:
     """Return the reason for a new autoscaling decision, or a new autoscaling error, if there is one."""
     old, new = before.scaling or ScalingStatus(), after.scaling or ScalingStatus()
-    return new.why if new.at != old.at else new.trouble if new.trouble != old.trouble else ""
+    return new.reason if new.at != old.at else new.error if new.error != old.error else ""
 
 
 def _image(service: Service) -> str:
@@ -138,7 +155,7 @@ def _job_run_attributes(before: Service, after: Service) -> dict[str, str]:
         return {}
     run = new_runs[-1]
     result = {"exitcode": str(run.exit_code)} if run.state in (COMPLETE, FAILED) else {}
-    return {"run": str(run.number), "runstate": run.state, **result}
+    return {"run": str(run.iteration), "runstate": run.state, **result}
 
 
 def _update_state(service: Service) -> str:

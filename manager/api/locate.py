@@ -28,7 +28,9 @@ class LocateApi(Endpoints):
     async def list_nodes(self, request: web.Request) -> web.Response:
         """List the nodes. With `open`, list only those that give managers access to all their containers."""
         only_open = http.query_bool(request, "open")
-        nodes = [node for node in self._context.view.all(Node) if node.description.open or not only_open]
+        nodes = [
+            node for node in self._context.view.all(Node) if node.description.exposes_all_containers or not only_open
+        ]
         return http.json_response([NodeLocation(**node_location_fields(self._context, node)) for node in nodes])
 
     async def locate_container(self, request: web.Request) -> web.Response:
@@ -41,18 +43,18 @@ class LocateApi(Endpoints):
             task_id=task.id,
             task_name=task.name,
             container_id=container_id_of(task),
-            closed=confinement_violation(self._context.store.view(), task_spec(view, task), caller.current()),
+            denial_reason=confinement_violation(self._context.store.view(), task_spec(view, task), caller.current()),
             **node_location_fields(self._context, node),
         )
         return http.json_response(location)
 
 
 def node_location_fields(context: Context, node: Node) -> dict[str, str]:
-    key = context.dispatcher.sharing.grant_key(node.id)
+    key = context.dispatcher.blob_tracker.grant_key(node.id)
     return {
         "node_id": node.id,
         "host": node_name(node),
-        "address": node.description.peers if node.status.state == "ready" else "",
+        "address": node.description.peer_address if node.status.state == "ready" else "",
         "grant": grants.issue_container_grant(key, context.node_id, now=time.time()) if key else "",
     }
 

@@ -65,7 +65,7 @@ class NodesApi(Endpoints):
             if node.spec.role == "manager" and spec.role == "worker":
                 check_demotion(view, node)
             if node.spec.role == "worker" and spec.role == "manager" and node.description.engine.engine_version:
-                check_new_manager(view, f"node {node_name(node)}", node.description.task_fields)
+                check_new_manager(view, f"node {node_name(node)}", node.description.features)
             return [Put(replace(node, spec=spec, respecified_at=node.version.index))], None
 
         return await self._commit_and_respond(build, 200)

@@ -94,7 +94,11 @@ class OidcApi:
             digest = users_api.credential_digest(token.encode())
         kind = LOGIN if body.csr else DASHBOARD
         session = Token(
-            digest=digest, until=now + user_credentials.SESSION_LIFETIME, used=now, kind=kind, created_at=now
+            digest=digest,
+            expires_at=now + user_credentials.SESSION_LIFETIME,
+            last_used_at=now,
+            kind=kind,
+            created_at=now,
         )
         return session, users_api.SignInResponse(user.spec.name, token, certificate)
 
@@ -134,7 +138,7 @@ class OidcApi:
         report = await http.read_json(request, users_api.CredentialUseReport)
 
         def build(view: View) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
-            users = [(user, digests) for id, digests in report.shown.items() if (user := view.get(User, id))]
+            users = [(user, digests) for id, digests in report.digests.items() if (user := view.get(User, id))]
             changed = [
                 (user, user_credentials.record_credential_use(user, digests, datetime.now(UTC)))
                 for user, digests in users
@@ -177,7 +181,7 @@ class OidcApi:
             return []
         user, until = self._resolve_user(view, identity, id), datetime.now(UTC) + user_credentials.SESSION_LIFETIME
         sealed = self._seal_refresh_token(user, identity)
-        tokens = [replace(t, until=until, refresh=sealed) if t.digest == digest else t for t in user.tokens]
+        tokens = [replace(t, expires_at=until, refresh=sealed) if t.digest == digest else t for t in user.tokens]
         return [Put(replace(user, tokens=tokens))]
 
 

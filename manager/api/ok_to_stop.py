@@ -34,7 +34,7 @@ class OkToStopApi(Endpoints):
         await self._context.store.barrier()
         view = self._context.view
         node = require_object(view, Node, request.match_info["id"])
-        state = ClusterState(view, votes=self._context.group.votes)
+        state = ClusterState(view, uses_raft=self._context.group.votes)
         findings = [finding for check in CHECKS for finding in check(state, node)]
         return http.json_response(
             StopImpact(node_id=node.id, node=node_name(node), state=node.status.state, findings=findings)
@@ -46,7 +46,7 @@ def check_quorum(state: ClusterState, node: Node) -> Iterator[Finding]:
     if node.manager_status is None:
         return
     reachable = sum(_is_reachable(other) for other in managers if other.id != node.id)
-    if reachable < (len(managers) // 2 + 1 if state.votes else 1):
+    if reachable < (len(managers) // 2 + 1 if state.uses_raft else 1):
         text = (
             f"stopping this node leaves {reachable or 'none'} of {len(managers)} managers reachable: the cluster "
             "cannot be changed until it returns"

@@ -93,7 +93,7 @@ class RegistryApi(Endpoints):
 
     def _find_sources(self, view: View, body: registry_api.FindSources) -> registry_api.Sources:
         content = view.get(RegistryContent, body.digest)
-        sharing = self._context.dispatcher.sharing
+        sharing = self._context.dispatcher.blob_tracker
         holders = [id for id in content.holders if id != body.node_id] if content is not None else []
         sources = [sharing.grant_source(id, body.node_id, body.digest) for id in holders]
         return registry_api.Sources(sources=[source for source in sources if source.address])
@@ -120,10 +120,10 @@ def _configure_registry(view: View, body: registry_api.ConfigureRequest) -> tupl
         if not 1 <= body.copies <= MAX_BLOB_REPLICAS:
             raise InvalidArgument(f"invalid number of copies {body.copies}: must be between 1 and {MAX_BLOB_REPLICAS}")
         config = replace(config, copies=body.copies)
-    if body.patience is not None:
-        if body.patience < 0:
+    if body.replace_after is not None:
+        if body.replace_after < 0:
             raise InvalidArgument("the delay before replacing the replicas on a down node must be 0 or more seconds")
-        config = replace(config, patience=body.patience)
+        config = replace(config, replace_after=body.replace_after)
     return [Put(replace(cluster, registry=config))] if config != cluster.registry else [], None
 
 
@@ -141,8 +141,8 @@ def _disk_usage(view: View) -> registry_api.RegistryUsage:
         nodes=[_node_usage(view, node) for node in sorted(view.all(Node), key=lambda node: node.description.hostname)],
         blobs=len(contents),
         size=sum(content.size for content in contents),
-        idle=sum(idle.values()),
-        thin=sum(not replication.is_fully_replicated(view, content) for content in contents),
+        unreferenced=sum(idle.values()),
+        under_replicated=sum(not replication.is_fully_replicated(view, content) for content in contents),
     )
 
 

@@ -22,7 +22,7 @@ def credentials_for_create(vault: Vault, service_id: str, spec: ServiceSpec, req
 
 
 def credentials_for_update(
-    vault: Vault, service: Service, spec: ServiceSpec, request: web.Request, *, back: bool = False
+    vault: Vault, service: Service, spec: ServiceSpec, request: web.Request, *, rollback: bool = False
 ) -> tuple[bytes, bytes]:
     """Return the encrypted credentials for the updated service and for the spec that it would roll back to.
     Credentials in the request take precedence. Otherwise they come from the spec that `registryAuthFrom` selects, or from the previous
@@ -33,7 +33,7 @@ def credentials_for_update(
         raise InvalidArgument(f"unsupported registryAuthFrom value {source!r}: use spec or previous-spec")
     if not text and source == "previous-spec" and service.previous_spec is None:
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec")
-    return credentials_after_update(vault, service, text, back=back or source == "previous-spec")
+    return credentials_after_update(vault, service, text, is_rollback=rollback or source == "previous-spec")
 
 
 def _request_credentials(request: web.Request, spec: ServiceSpec) -> str:

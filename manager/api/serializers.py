@@ -31,11 +31,11 @@ def object_json(object: Any) -> Json:
     return raw
 
 
-def service_json(service: Service, *, defaults: bool = False, waits: str = "", urls: Sequence[str] = ()) -> Json:
+def service_json(service: Service, *, defaults: bool = False, wait_reason: str = "", urls: Sequence[str] = ()) -> Json:
     """Serialize a service. `wait_reason` replaces the message of its update status."""
     raw = to_json(replace(service, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
-    if waits and "UpdateStatus" in raw:
-        raw["UpdateStatus"]["Message"] = waits
+    if wait_reason and "UpdateStatus" in raw:
+        raw["UpdateStatus"]["Message"] = wait_reason
     raw["Spec"] = service_spec_json(service.spec, defaults=defaults)
     if service.previous_spec is not None:
         raw["PreviousSpec"] = service_spec_json(service.previous_spec)
@@ -44,8 +44,15 @@ def service_json(service: Service, *, defaults: bool = False, waits: str = "", u
 
 
 _INTERNAL_SERVICE_FIELDS = (
-    *("spec_version", "past_templates", "respecified_at", "scaled_at", "cleared", "followed"),
-    *("account", "previous_account", "pending_delete"),
+    *(
+        "spec_version",
+        "past_templates",
+        "respecified_at",
+        "scaled_at",
+        "unblocked_generation",
+        "dependency_generations",
+    ),
+    *("credentials", "previous_credentials", "pending_delete"),
 )
 
 
@@ -98,7 +105,7 @@ def task_json(view: View, task: Task) -> Json:
             networks_attachments=(),
             endpoint_ports=(),
             restarts=(),
-            tries=0,
+            consecutive_restarts=0,
             settled_at=None,
             replaces="",
             spec=None,
@@ -120,8 +127,14 @@ def task_json(view: View, task: Task) -> Json:
 
 def node_json(node: Node, error: str = "") -> Json:
     """Serialize a node. `error` is appended to its status message."""
-    internal = {"instance": "", "manages": False, "demoted_at": EPOCH, "certified_until": EPOCH, "respecified_at": 0}
-    raw = to_json(replace(node, guests=[], attachments=[], **internal))
+    internal = {
+        "instance": "",
+        "was_manager": False,
+        "demoted_at": EPOCH,
+        "certified_until": EPOCH,
+        "respecified_at": 0,
+    }
+    raw = to_json(replace(node, attached_containers=[], attachments=[], **internal))
     raw["Spec"] = to_json(node.spec)
     if not node.spec.name:
         raw["Spec"].pop("Name", None)

@@ -59,7 +59,7 @@ class ServicesApi(Endpoints):
         service = require_object(view, Service, request.match_info["id"])
         defaults = http.query_bool(request, "insertDefaults")
         waits, urls = describe_service_wait(view, service), service_urls(view, service)
-        raw = serializers.service_json(service, defaults=defaults, waits=waits, urls=urls)
+        raw = serializers.service_json(service, defaults=defaults, wait_reason=waits, urls=urls)
         return http.json_response(
             raw | _explanation_json(view, service) if http.query_bool(request, "explain") else raw
         )
@@ -72,7 +72,7 @@ class ServicesApi(Endpoints):
         def build(view: View) -> tuple[Sequence[Change], None]:
             spec = body if body.name else replace(body, name=_generate_name(view))
             view, spec, network = with_default_network(view, spec)
-            return [*network, Put(replace(admit_new_service(view, id, spec), account=credentials))], None
+            return [*network, Put(replace(admit_new_service(view, id, spec), credentials=credentials))], None
 
         warnings = await _spec_warnings(self._context, request, body)
         await self._context.transact(build)
@@ -90,16 +90,20 @@ class ServicesApi(Endpoints):
             if not service.respecified_at < version <= service.version.index:
                 raise VersionConflict("update out of sequence", ("service", service.id))
             auth, old_auth = registry_auth.credentials_for_update(
-                self._context.vault, service, body, request, back=bool(rollback)
+                self._context.vault, service, body, request, rollback=bool(rollback)
             )
             if rollback:
-                return [Put(replace(roll_back_service(view, service), account=auth, previous_account=old_auth))], None
+                return [
+                    Put(replace(roll_back_service(view, service), credentials=auth, previous_credentials=old_auth))
+                ], None
             spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
             check_manual_scaling(service, spec, version)
             view, spec, network = with_default_network(view, spec, service.spec)
             return [
                 *network,
-                Put(replace(admit_service_update(view, service, spec), account=auth, previous_account=old_auth)),
+                Put(
+                    replace(admit_service_update(view, service, spec), credentials=auth, previous_credentials=old_auth)
+                ),
             ], None
 
         warnings = await _spec_warnings(self._context, request, body)
@@ -141,8 +145,9 @@ def roll_back_service(view: View, service: Service) -> Service:
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
     status = UpdateStatus(state="rollback_started", started_at=view.now, message="manually requested rollback")
     restored = advance_job_iteration(view, service, apply_service_spec(service, spec))
-    restored = replace(restored, cleared=current_generation(restored))  # a rollback does not wait for dependencies
-    previous = None if service.trial else service.spec  # a canary spec was never approved
+    # a rollback does not wait for dependencies
+    restored = replace(restored, unblocked_generation=current_generation(restored))
+    previous = None if service.canary_state else service.spec  # a canary spec was never approved
     return replace(restored, previous_spec=previous, update_status=None if is_job(service) else status)
 
 
@@ -164,7 +169,7 @@ def _matches_filters(service: Service, filters: Filters) -> bool:
 
 def _list_entry_json(view: View, service: Service, *, status: bool) -> dict[str, Any]:
     raw = serializers.service_json(
-        service, waits=describe_service_wait(view, service), urls=service_urls(view, service)
+        service, wait_reason=describe_service_wait(view, service), urls=service_urls(view, service)
     )
     if status:
         health = assess_health(view, service)
@@ -194,6 +199,6 @@ def _task_counts(view: View, service: Service, health: ServiceHealth) -> dict[st
         "RunningTasks": sum(
             task.status.state is TaskState.RUNNING and not is_on_lost_node(view, task) for task in tasks
         ),
-        "DesiredTasks": health.wanted - health.done if replicas is None else replicas,
+        "DesiredTasks": health.desired - health.done if replicas is None else replicas,
         "CompletedTasks": health.done if is_job(service) else 0,
     }

@@ -71,7 +71,9 @@ class StacksApi(Endpoints):
         body = await http.read_json(request, Deployment)
         if not body.project.get("services"):
             raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
-        prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, by=_revision_author(body.by)))
+        prepared = await asyncio.to_thread(
+            prepare_deployment, name, replace(body, author=_revision_author(body.author))
+        )
         return await self._plan_or_apply(request, lambda view: plan_deploy(view, prepared, self._context.vault))
 
     async def roll_back(self, request: web.Request) -> web.Response:
@@ -145,7 +147,7 @@ class StacksApi(Endpoints):
             except DeployRejected as rejection:
                 if not all(isinstance(error, VolumeMismatch) for error in rejection.errors):
                     raise
-            await asyncio.sleep(current_heartbeat_timing(self._context.view, 0).heartbeat)
+            await asyncio.sleep(current_heartbeat_timing(self._context.view, 0).interval)
         return await self._context.transact(build)
 
 
@@ -157,10 +159,10 @@ def _revision_author(claimed: str) -> str:
 
 def _stack_json(stack: Stack | None, name: str, services: int) -> dict[str, Any]:
     current = stack.current_revision if stack else Revision(number=0)
-    return {"Name": name, "Services": services, "Revision": current.number, "By": current.by, "At": current.at}
+    return {"Name": name, "Services": services, "Revision": current.number, "By": current.author, "At": current.at}
 
 
 def _gitops_json(stack: Stack | None) -> dict[str, Any]:
     if stack is None or stack.follow is None:
         return {}
-    return {"Follow": stack.follow, "Commit": stack.commit, "Trouble": stack.trouble}
+    return {"Follow": stack.follow, "Commit": stack.commit, "Trouble": stack.sync_error}

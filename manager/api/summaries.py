@@ -49,7 +49,7 @@ class CanarySummary(Summary, frozen=True, gc=False):
     """An update that has reached only its canary tasks."""
 
     since: int
-    asked: bool
+    awaiting_approval: bool = msgspec.field(name="asked")
 
 
 class ServiceSummary(Summary, frozen=True, gc=False):
@@ -62,7 +62,7 @@ class ServiceSummary(Summary, frozen=True, gc=False):
     name: str
     stack: str
     mode: str
-    wanted: int | None
+    desired: int | None = msgspec.field(name="wanted")
     image: str
     ports: list[str]
     urls: list[str]
@@ -71,10 +71,10 @@ class ServiceSummary(Summary, frozen=True, gc=False):
     updated: int
     health: ServiceHealth
     stopped: bool
-    follows: str
+    autoscaling: str = msgspec.field(name="follows")
     version: int
-    trial: CanarySummary | None
-    next: int
+    canary: CanarySummary | None = msgspec.field(name="trial")
+    next_run: int = msgspec.field(name="next")
 
 
 class TaskSummary(Summary, frozen=True, gc=False):
@@ -103,7 +103,7 @@ class StackSummary(Summary, frozen=True, gc=False):
 
     name: str
     revision: int
-    by: str
+    author: str = msgspec.field(name="by")
     at: int
 
 
@@ -132,7 +132,7 @@ def summarize_service(view: View, service: Service) -> ServiceSummary:
         name=spec.name,
         stack=stack_name_of(service),
         mode=service_mode_name(service),
-        wanted=desired_replicas(spec.mode),
+        desired=desired_replicas(spec.mode),
         image=container.image if container else "",
         ports=[_format_port(port) for port in service.endpoint.ports],
         urls=service_urls(view, service),
@@ -141,10 +141,14 @@ def summarize_service(view: View, service: Service) -> ServiceSummary:
         updated=_unix_seconds(service.updated_at),
         health=assess_health(view, service),
         stopped=service.stopped,
-        follows=_describe_autoscaling(service),
+        autoscaling=_describe_autoscaling(service),
         version=service.spec_version.index,
-        trial=CanarySummary(_unix_seconds(service.trial.since), awaits_approval(service)) if service.trial else None,
-        next=_unix_seconds(service.job_status.next_run) if service.job_status and service.job_status.next_run else 0,
+        canary=CanarySummary(_unix_seconds(service.canary_state.since), awaits_approval(service))
+        if service.canary_state
+        else None,
+        next_run=_unix_seconds(service.job_status.next_run)
+        if service.job_status and service.job_status.next_run
+        else 0,
     )
 
 
@@ -152,7 +156,7 @@ def _describe_autoscaling(service: Service) -> str:
     rule, last = service.spec.autoscale, service.scaling
     if rule is None:
         return ""
-    reason = last.trouble or last.why if last else ""
+    reason = last.error or last.reason if last else ""
     return f"{rule.min} to {rule.max} tasks{f' ({reason})' if reason else ''}"
 
 
@@ -180,7 +184,7 @@ def summarize_stack(view: View, name: str) -> StackSummary | None:
     if stack is None and not view.size(Service, "stack", name):
         return None
     current = stack.current_revision if stack else Revision(number=0)
-    return StackSummary(name, current.number, current.by, _unix_seconds(current.at))
+    return StackSummary(name, current.number, current.author, _unix_seconds(current.at))
 
 
 def stack_name_of(service: Service) -> str:

@@ -131,7 +131,7 @@ class SwarmApi(Endpoints):
 
         await self._context.transact(build)
         await self._context.transact(
-            lambda view: (bootstrap_changes(view, node_id, self._context.pools, describe_local_node()), None)
+            lambda view: (bootstrap_changes(view, node_id, self._context.address_pools, describe_local_node()), None)
         )
         return http.empty_response(200)
 
@@ -149,7 +149,9 @@ class SwarmApi(Endpoints):
             changed = replace(
                 changed, join_secrets=rotate_join_secrets(changed.join_secrets, self._context.vault, *rotated)
             )
-        changed = apply_autolock(changed, self._context.vault, anew=http.query_bool(request, "rotateManagerUnlockKey"))
+        changed = apply_autolock(
+            changed, self._context.vault, rotate=http.query_bool(request, "rotateManagerUnlockKey")
+        )
         if http.query_bool(request, "rotateNetworkKeys"):
             changed = replace(changed, network_keys=changed.network_keys + 1)
         if http.query_bool(request, "rotateClusterKey"):
@@ -279,13 +281,13 @@ def _start_key_rotation(cluster: Cluster, vault: Vault, view: View) -> Cluster:
     return replace(cluster, next_key=cluster_key_digest(key))
 
 
-def apply_autolock(cluster: Cluster, vault: Vault, *, anew: bool = False) -> Cluster:
+def apply_autolock(cluster: Cluster, vault: Vault, *, rotate: bool = False) -> Cluster:
     """Return `cluster` with an unlock key if autolock is enabled, and without one otherwise. Raises NotAcceptable."""
     if not cluster.spec.encryption_config.auto_lock_managers:
         return replace(cluster, unlock_key=b"")
     if cluster.implicit:
         raise NotAcceptable("autolock requires an initialized swarm: run `shoal swarm init --autolock`")
-    if cluster.unlock_key and not anew:
+    if cluster.unlock_key and not rotate:
         return cluster
     return replace(cluster, unlock_key=vault.seal(cluster.id, make_unlock_key().encode()))
 

@@ -32,7 +32,7 @@ def task_status_message(view: View, task: Task, wait_reason: Callable[..., str] 
 
 def _retry_message(view: View, task: Task) -> str:
     """Describe the previous failure and the retry time of a task in restart backoff, or return ""."""
-    service = view.get(Service, task.service_id) if is_held(task) and task.tries else None
+    service = view.get(Service, task.service_id) if is_held(task) and task.consecutive_restarts else None
     if service is None or (due_at := restart_due_at(service, task, view.now)) is None:
         return ""
     error = previous_task_error(view, task)

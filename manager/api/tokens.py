@@ -63,7 +63,7 @@ class TokensApi(Endpoints):
         token, now = users_api.new_token(), datetime.now(UTC)
         record = Token(
             digest=users_api.credential_digest(token.encode()),
-            until=now + timedelta(seconds=body.expires),
+            expires_at=now + timedelta(seconds=body.expires),
             name=body.name,
             created_at=now,
         )
@@ -83,7 +83,7 @@ class TokensApi(Endpoints):
             return [Put(replace(user, tokens=[*user.tokens, record]))], user
 
         user = await self._context.transact(build)
-        return http.json_response(IssuedCredential(id=user.id, token=token, until=record.until), 201)
+        return http.json_response(IssuedCredential(id=user.id, token=token, until=record.expires_at), 201)
 
     async def revoke(self, request: web.Request) -> web.Response:
         id = request.match_info["id"]
@@ -143,7 +143,11 @@ def _authenticate(view: View, body: users_api.DashboardTokenRequest) -> tuple[Us
 
 def _credential_json(kind: str, credential: Credential) -> serializers.Json:
     """Serialize a credential without its digest."""
-    token = credential if isinstance(credential, Token) else Token(digest=credential.digest, until=credential.until)
-    times = {"CreatedAt": token.created_at, "UsedAt": credential.used}
-    fields = {"ID": credential.id, "Name": token.name, "Kind": kind, "Until": credential.until}
+    token = (
+        credential
+        if isinstance(credential, Token)
+        else Token(digest=credential.digest, expires_at=credential.expires_at)
+    )
+    times = {"CreatedAt": token.created_at, "UsedAt": credential.last_used_at}
+    fields = {"ID": credential.id, "Name": token.name, "Kind": kind, "Until": credential.expires_at}
     return fields | {name: at for name, at in times.items() if at != EPOCH}

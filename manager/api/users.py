@@ -153,13 +153,13 @@ class UsersApi(Endpoints):
         until = datetime.now(UTC) + lifetime
         if not wish.csr:
             token = users_api.new_token()
-            credential = Credential(digest=users_api.credential_digest(token.encode()), until=until)
+            credential = Credential(digest=users_api.credential_digest(token.encode()), expires_at=until)
             return replace(user, token=credential), IssuedCredential(id=user.id, token=token, until=until)
         peer = Peer(user.id, users_api.USER_OU, cluster.id)
         certificate = await issue_certificate(cluster, self._context.vault, wish.csr, peer, lifetime)
         not_after = datetime.fromtimestamp(Certificate.from_pem(certificate).not_after, UTC)
         until = min(until, not_after)  # an external CA may issue a longer-lived certificate
-        credential = Credential(digest=users_api.credential_digest(parse_pem_bundle(certificate)[0]), until=until)
+        credential = Credential(digest=users_api.credential_digest(parse_pem_bundle(certificate)[0]), expires_at=until)
         issued = IssuedCredential(id=user.id, certificate=certificate, roots=cluster.tls_info.trust_root, until=until)
         return replace(user, certificate=credential), issued
 
@@ -253,14 +253,14 @@ def _user_json(user: User) -> serializers.Json:
     """Serialize a user without credential digests."""
     credentials = {"TokenUntil": user.token, "CertificateUntil": user.certificate}
     fields = serializers.to_json(replace(user, token=None, certificate=None, tokens=[]))
-    return fields | {name: credential.until for name, credential in credentials.items() if credential is not None}
+    return fields | {name: credential.expires_at for name, credential in credentials.items() if credential is not None}
 
 
 def _user_updates(changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:
     relevant = [change for change in changes if isinstance(change.object, User)]
     records = [_auth_record(change.after) for change in relevant if isinstance(change.after, User)]
     return (
-        users_api.UsersUpdate(users=records, gone=[c.object.id for c in relevant if c.after is None])
+        users_api.UsersUpdate(users=records, deleted=[c.object.id for c in relevant if c.after is None])
         if relevant
         else None
     )
@@ -268,7 +268,9 @@ def _user_updates(changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | No
 
 def _auth_record(user: User) -> users_api.UserRecord:
     digests = (
-        users_api.CredentialDigest(credential.digest, credential.until.timestamp(), credential.used.timestamp())
+        users_api.CredentialDigest(
+            credential.digest, credential.expires_at.timestamp(), credential.last_used_at.timestamp()
+        )
         for _, credential in user_credentials.iter_credentials(user)
     )
     return users_api.UserRecord(user.id, user.spec.name, user.spec.role, tuple(user.spec.stacks), tuple(digests))

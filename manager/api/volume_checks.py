@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
-from common.model import Service, VolumeHome
+from common.model import Service, VolumePlacement
 from common.protocol.checkup import WARNING, Finding
 from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason
 from manager.state.lookup import node_name
@@ -18,14 +18,14 @@ MAX_REPLICA_AGE = timedelta(minutes=30)  # replicas older than this are stale
 
 def check_replicas(view: View) -> Iterator[Finding]:
     """Report volumes whose replicas are too few or stale."""
-    for placement in view.all(VolumeHome):
+    for placement in view.all(VolumePlacement):
         if (
             placement.spec.copies
-            and not placement.leaving
+            and not placement.pending_removal
             and placement.created_at + INITIAL_REPLICATION_GRACE < view.now
             and (text := _describe_shortfall(view, placement))
         ):
-            error = next((state.trouble for state in placement.states.values() if state.trouble), "")
+            error = next((state.error for state in placement.states.values() if state.error), "")
             if shortage := replica_shortage_reason(view, placement):
                 error, hint = shortage, "bring nodes back online, free up disk space or add nodes"
             else:
@@ -34,8 +34,8 @@ def check_replicas(view: View) -> Iterator[Finding]:
             yield Finding(level=WARNING, topic="volumes", text=text, next=hint)
 
 
-def _describe_shortfall(view: View, placement: VolumeHome) -> str:
-    snapshot_times = [placement.states[id].taken for id in placement.copies if has_current_replica(placement, id)]
+def _describe_shortfall(view: View, placement: VolumePlacement) -> str:
+    snapshot_times = [placement.states[id].taken_at for id in placement.replicas if has_current_replica(placement, id)]
     if len(snapshot_times) < placement.spec.copies:
         return f"{len(snapshot_times) or 'none'} of {placement.spec.copies} replicas"
     age = view.now - max(snapshot_times)

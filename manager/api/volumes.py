@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -13,7 +14,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, NotFound
 from common.ids import object_id
-from common.model import EPOCH, Cluster, Node, Service, Volume, VolumeHome, VolumeSpec, VolumeState
+from common.model import EPOCH, Cluster, Node, Service, Volume, VolumePlacement, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
@@ -44,9 +45,9 @@ class MoveVolumeRequest(EngineSpec, frozen=True, kw_only=True):
 
 
 class VolumeSettingsRequest(EngineSpec, frozen=True, kw_only=True):
-    """Cluster volume settings. `homes` gives the volumes of all services a primary node, not only those of `shoal up`."""
+    """Cluster volume settings. `places_all_volumes` gives the volumes of all services a primary node, not only those of `shoal up`."""
 
-    homes: bool
+    places_all_volumes: bool = msgspec.field(name="Homes")
 
 
 class VolumesApi(Endpoints):
@@ -63,7 +64,7 @@ class VolumesApi(Endpoints):
         """List the volumes that nodes report. Deploy users see only those of their own stacks."""
         user, view = caller.current(), self._context.store.view()
         owners = StackOwnership(view, user.stacks)
-        names = sorted({*view.sizes(Node, "volume"), *(placement.spec.name for placement in view.all(VolumeHome))})
+        names = sorted({*view.sizes(Node, "volume"), *(placement.spec.name for placement in view.all(VolumePlacement))})
         if user.role == DEPLOY:
             names = [name for name in names if owners.owner_of_name(name) in user.stacks]
         services = _services_by_volume(view)
@@ -75,7 +76,9 @@ class VolumesApi(Endpoints):
         def change(view: View) -> tuple[Sequence[Change], None]:
             check_managers_support(view, VOLUME_PLACEMENTS, "volume placements")
             cluster = next(iter(view.all(Cluster)))
-            return [Put(replace(cluster, homes=body.homes))] if cluster.homes != body.homes else [], None
+            return [
+                Put(replace(cluster, places_all_volumes=body.places_all_volumes))
+            ] if cluster.places_all_volumes != body.places_all_volumes else [], None
 
         return await self._commit_and_respond(change)
 
@@ -114,18 +117,18 @@ def move_volume(view: View, name: str, target: str) -> Sequence[Change]:
         )
     changes = []
     for member in colocated_volumes(view, placement):
-        if member is placement or member.moving or is_primary_available(view, member):
-            if node.id != member.node_id:
+        if member is placement or member.move_target or is_primary_available(view, member):
+            if node.id != member.primary:
                 _check_can_move(view, member, node)
             updated = request_move(view, member, node.id)
-            if (updated.moving, member.closed, member.note) != (member.moving, False, ""):
+            if (updated.move_target, member.closed, member.abort_reason) != (member.move_target, False, ""):
                 changes.append(Put(updated))
     return changes
 
 
-def _check_can_move(view: View, placement: VolumeHome, node: Node) -> None:
+def _check_can_move(view: View, placement: VolumePlacement, node: Node) -> None:
     name, subject = node_name(node), ("volume", placement.spec.name)
-    if not is_node_ready(view, placement.node_id):
+    if not is_node_ready(view, placement.primary):
         raise Conflict(f"cannot move volume {placement.spec.name}: its primary node is down", subject)
     if not can_host_volumes(node):
         state = node.status.state if node.status.state != "ready" else node.spec.availability
@@ -134,7 +137,7 @@ def _check_can_move(view: View, placement: VolumeHome, node: Node) -> None:
         )
         raise Conflict(f"node {name} cannot accept volumes: {reason}", subject)
     if not has_free_space(placement, node):
-        needed, free = format_size(volume_size(placement), 3), format_size(node.description.room or 0, 3)
+        needed, free = format_size(volume_size(placement), 3), format_size(node.description.free_space or 0, 3)
         raise Conflict(
             f"not enough free space on node {name}: the volume needs {needed}, about {free} is available", subject
         )
@@ -151,7 +154,7 @@ def _volume_json(view: View, name: str, services: Iterable[str]) -> dict[str, An
     nodes = {node.id: node for node in view.find(Node, "volume", name)}
     fields = {
         "Name": name,
-        "Home": _node_name_by_id(view, placement.node_id) if placement else "",
+        "Home": _node_name_by_id(view, placement.primary) if placement else "",
         "Nodes": [
             {"Name": node_name(node), "State": node.status.state} for node in sorted(nodes.values(), key=node_name)
         ],
@@ -160,45 +163,47 @@ def _volume_json(view: View, name: str, services: Iterable[str]) -> dict[str, An
     return fields | (_placement_json(view, placement) if placement else {})
 
 
-def _placement_json(view: View, placement: VolumeHome) -> dict[str, Any]:
+def _placement_json(view: View, placement: VolumePlacement) -> dict[str, Any]:
     """Serialize replication and backup status. `Wanted` is the desired replica count, and `Taken` is a replica's snapshot time."""
-    primary = placement.states.get(placement.node_id, VolumeState())
+    primary = placement.states.get(placement.primary, VolumeState())
     replicas = {
         id: placement.states.get(id, VolumeState())
-        for id in (*placement.copies, *placement.states)
-        if id != placement.node_id
+        for id in (*placement.replicas, *placement.states)
+        if id != placement.primary
     }
     return {
-        "HomeID": placement.node_id,
+        "HomeID": placement.primary,
         "Size": volume_size(placement),
         "Wanted": placement.spec.copies,
         "Copies": [
             {
                 "Node": _node_name_by_id(view, id),
                 "State": _node_state(view, id),
-                "Taken": state.taken if state.taken != EPOCH else None,
+                "Taken": state.taken_at if state.taken_at != EPOCH else None,
             }
             for id, state in replicas.items()
-            if id in placement.copies or state.taken != EPOCH
+            if id in placement.replicas or state.taken_at != EPOCH
         ],
         "Aside": [
             {"Node": _node_name_by_id(view, id), "Name": name}
             for id, state in placement.states.items()
-            for name in state.aside
+            for name in state.preserved_volumes
         ],
-        "Moving": _node_name_by_id(view, placement.moving),
+        "Moving": _node_name_by_id(view, placement.move_target),
         "Closed": placement.closed,
-        "Note": placement.note,
+        "Note": placement.abort_reason,
         "Trouble": next(
             filter(
                 None,
-                (*(state.trouble for state in (primary, *replicas.values())), replica_shortage_reason(view, placement)),
+                (*(state.error for state in (primary, *replicas.values())), replica_shortage_reason(view, placement)),
             ),
             "",
         ),
         "Target": placement.spec.backup.to if placement.spec.backup else "",
-        "BackedUp": primary.backed_up if primary.backed_up != EPOCH else None,
-        "Saving": {"Since": primary.saving, "Percent": primary.saved} if primary.saving != EPOCH else None,
+        "BackedUp": primary.backed_up_at if primary.backed_up_at != EPOCH else None,
+        "Saving": {"Since": primary.backup_started_at, "Percent": primary.backup_percent}
+        if primary.backup_started_at != EPOCH
+        else None,
     }
 
 

@@ -29,7 +29,7 @@ class WebRoutesApi(Endpoints):
         return [web.get(PATH, self.list), web.get(f"{PATH}/ready", self.wait_until_ready)]
 
     async def list(self, request: web.Request) -> web.Response:
-        checker = self._context.names
+        checker = self._context.hostname_checker
         services = sorted(self._context.view.all(Service), key=lambda service: service.spec.name)
         routes = [(service, route) for service in services for route in all_routes(service.spec)]
         hosts = {host for _, route in routes for host in (route.host, *route.also)}
@@ -58,11 +58,11 @@ class WebRoutesApi(Endpoints):
             *_route_errors(view, service, route, certificate),
             *web_details.custom_certificate_errors(view, route, parsed),
         ]
-        dns_errors = self._context.names.problems_for(route)
+        dns_errors = self._context.hostname_checker.problems_for(route)
         nodes = {
-            node_name(node): node.description.web
+            node_name(node): node.description.proxy_error
             for node in view.all(Node)
-            if node.description.web and node.status.state != "down"
+            if node.description.proxy_error and node.status.state != "down"
         }
         node_errors = {f"node {name}: {error}": web_details.PORT_CONFLICT_HINT for name, error in nodes.items()}
         return {
@@ -74,8 +74,7 @@ class WebRoutesApi(Endpoints):
             "Port": route.port or _exposed_port(view, service),
             "Settings": web_details.route_settings_json(view, route),
             "Certificate": web_details.certificate_json(parsed, certificate) if parsed else None,
-            "Pending": needs_acme_certificate(route)
-            and not (certificate and (certificate.chain or certificate.trouble)),
+            "Pending": needs_acme_certificate(route) and not (certificate and (certificate.chain or certificate.error)),
             "Until": datetime.fromtimestamp(parsed.not_after, UTC) if parsed else None,
             "Troubles": [*errors, *dns_errors, *node_errors],
             "Steps": {**dns_errors, **node_errors},
@@ -86,7 +85,9 @@ class WebRoutesApi(Endpoints):
 def service_urls(view: View, service: Service) -> list[str]:
     """Return the URLs of the service's routes, or an empty list if no node has a working proxy."""
     routes = all_routes(service.spec)
-    routable = routes and any(node.status.state != "down" and not node.description.web for node in view.all(Node))
+    routable = routes and any(
+        node.status.state != "down" and not node.description.proxy_error for node in view.all(Node)
+    )
     return [route.url for route in routes] if routable else []
 
 
@@ -99,17 +100,17 @@ def _route_errors(view: View, service: Service, route: WebRoute, certificate: We
     running = [task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING]
     asleep = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
     if not (running or asleep or route.redirect):
-        reason = assess_health(view, service).why
+        reason = assess_health(view, service).reason
         yield f"no task is ready: {reason}" if reason else "no tasks are running"
     elif not (route.port or _exposed_port(view, service) or route.redirect or asleep):
         yield f"the image does not expose exactly one TCP port: specify one, such as {route.host}:8000{route.path}"
     if route.raw:
-        refusals = (node.description.raw_refusals.get(route.host_path) for node in view.all(Node))
+        refusals = (node.description.raw_config_errors.get(route.host_path) for node in view.all(Node))
         yield from (f"raw configuration was rejected: {refusal}" for refusal in sorted({*filter(None, refusals)}))
     if needs_acme_certificate(route) and not (certificate and certificate.chain):
-        yield (certificate.trouble if certificate else "") or "certificate issuance is pending"
-    elif certificate and certificate.trouble:
-        yield f"certificate renewal failed: {certificate.trouble}"
+        yield (certificate.error if certificate else "") or "certificate issuance is pending"
+    elif certificate and certificate.error:
+        yield f"certificate renewal failed: {certificate.error}"
     for other in view.find(Service, "web", route.host_path):
         if other.id != service.id and not route.weight:  # label routes were enabled after both services existed
             yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} also uses this route"

@@ -61,7 +61,7 @@ def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> d
         "Issuer": format_x509_name(certificate.issuer),
         "Since": datetime.fromtimestamp(certificate.not_before, UTC),
         "Until": datetime.fromtimestamp(certificate.not_after, UTC),
-        "Renewal": max(acme.renew_at, acme.next_try) if acme else None,
+        "Renewal": max(acme.renew_at, acme.retry_at) if acme else None,
     }
 
 

@@ -29,7 +29,7 @@ class HostnameProblem(NamedTuple):
     """A problem with a hostname, and a suggested fix."""
 
     text: str
-    step: str
+    hint: str
     level: str = WARNING
 
 
@@ -83,7 +83,7 @@ class HostnameChecker:
         """Map each known problem with the route's hostnames to its suggested fix."""
         problems = {host: self.problems[host] for host in (route.host, *route.also) if host in self.problems}
         return {
-            f"{host}: {problem.text}": problem.step for host, problem in problems.items() if problem.level != UNKNOWN
+            f"{host}: {problem.text}": problem.hint for host, problem in problems.items() if problem.level != UNKNOWN
         }
 
     async def _check_host(self, host: str, prober: ProxyProber) -> HostnameProblem | None:

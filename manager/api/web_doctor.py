@@ -31,7 +31,9 @@ async def check_web_routes(view: View, nodes: Sequence[Node], checker: HostnameC
         return []
     prober = ProxyProber.from_view(view)
     checks: list[Awaitable[list[Finding]]] = [_check_hostnames(view, sorted(hosts), checker)]
-    checks += [_check_proxy_ports(node, prober) for node in nodes if node.status.addr and not node.description.web]
+    checks += [
+        _check_proxy_ports(node, prober) for node in nodes if node.status.addr and not node.description.proxy_error
+    ]
     if acme_hostnames(routes):
         config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
         checks.append(check_acme_ca(config))
@@ -46,7 +48,7 @@ async def _check_hostnames(view: View, hosts: Sequence[str], checker: HostnameCh
             level=problem.level,
             topic="web",
             text=f"{summarize_names([host for host in failed if checker.problems[host] == problem])}: {problem.text}",
-            next=problem.step,
+            next=problem.hint,
         )
         for problem in dict.fromkeys(checker.problems[host] for host in failed)
     ]

@@ -35,7 +35,7 @@ class ProxyProber(NamedTuple):
     `nodes` maps node addresses to names. `trusted` lists the networks from which connections must send a PROXY protocol header.
     """
 
-    mark: str
+    marker: str
     nodes: Mapping[str, str]
     trusted: Sequence[str] = ()
 
@@ -55,7 +55,7 @@ class ProxyProber(NamedTuple):
             if error.errno == errno.ENETUNREACH:  # this host may lack IPv6 while clients have it
                 return ""
             return _connect_error_message(port, error)
-        if self.mark in response:
+        if self.marker in response:
             return ""
         if port == HTTP_PORT and f"location: https://{host}/" in response.lower():
             return await self.probe(address, host, HTTPS_PORT)
@@ -81,7 +81,7 @@ class ProxyProber(NamedTuple):
             writer.write(_PROBE_REQUEST.format(f"[{host}]" if ":" in host else host).encode())
             response = b""
             while (
-                self.mark.encode() not in response
+                self.marker.encode() not in response
                 and len(response) < _MAX_RESPONSE_BYTES
                 and (chunk := await reader.read(_MAX_RESPONSE_BYTES))
             ):

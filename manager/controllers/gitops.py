@@ -19,7 +19,7 @@ from common.auth import caller
 from common.auth.caller import Caller
 from common.errors import ShoalError
 from common.masking import mask_credentials
-from common.model import SECOND, GitOpsSource, RegistryAccount, Stack
+from common.model import SECOND, ClusterCredentials, GitOpsSource, Stack
 from common.protocol.gitops_api import FetchProjectRequest, FetchProjectResponse
 from manager.api.context import Context
 from manager.stacks.gitops import deploy_commit, repository_secret, stack_if_unchanged
@@ -40,7 +40,7 @@ log = structlog.get_logger()
 class SyncSchedule(NamedTuple):
     """Holds the time of a stack's next sync and its number of consecutive failures."""
 
-    follow: GitOpsSource | None
+    source: GitOpsSource | None
     failures: int
     at: float
 
@@ -83,7 +83,7 @@ class GitOpsController:
 
     def _is_due(self, stack: Stack) -> bool:
         schedule = self._schedules.get(stack.id)
-        return schedule is None or schedule.follow != stack.follow or self._clock() >= schedule.at
+        return schedule is None or schedule.source != stack.follow or self._clock() >= schedule.at
 
     async def sync_stack(self, stack: Stack) -> None:
         """Deploy the repository's latest commit, or record the error on the stack."""
@@ -95,9 +95,9 @@ class GitOpsController:
             except ShoalError as error:
                 message = error.message
         previous = self._schedules.get(stack.id)
-        failures = previous.failures if previous and previous.follow == stack.follow else 0
+        failures = previous.failures if previous and previous.source == stack.follow else 0
         self._schedules[stack.id] = schedule_next_sync(stack.follow, failures + 1 if message else 0, self._clock())
-        if message != stack.trouble:
+        if message != stack.sync_error:
             await self._record_error(stack, message)  # a successful deploy has already cleared the error
 
     def _build_fetch_request(self, stack: Stack) -> FetchProjectRequest:
@@ -109,16 +109,18 @@ class GitOpsController:
             stack=stack.spec.name,
             follow=stack.follow,
             key=key,
-            known=stack.commit,
-            hosts=stack.hosts,
-            accounts=unseal_stack_credentials(self._context.vault, stack),
-            cluster=auth_headers_by_registry(self._context.vault.unseal, [*self._context.view.all(RegistryAccount)]),
+            known_commit=stack.commit,
+            known_hosts=stack.known_hosts,
+            credentials=unseal_stack_credentials(self._context.vault, stack),
+            cluster_credentials=auth_headers_by_registry(
+                self._context.vault.unseal, [*self._context.view.all(ClusterCredentials)]
+            ),
         )
 
     async def _deploy(self, stack: Stack, fetched: FetchProjectResponse) -> None:
         if fetched.deployment is None or stack.follow is None:
             return
-        deployment = replace(fetched.deployment, by=stack.follow.url)
+        deployment = replace(fetched.deployment, author=stack.follow.url)
         prepared = await asyncio.to_thread(prepare_deployment, stack.spec.name, deployment)
         vault = self._context.vault
         caller.set_caller(Caller(mask_credentials(stack.follow.url), role="repository"))
@@ -134,7 +136,9 @@ class GitOpsController:
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             current = stack_if_unchanged(view, stack)
-            return ([Put(replace(current, trouble=message))] if current and current.trouble != message else []), None
+            return (
+                [Put(replace(current, sync_error=message))] if current and current.sync_error != message else []
+            ), None
 
         try:
             await self._context.transact(build, leading=True)

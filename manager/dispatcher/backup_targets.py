@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from common.model import BackupTarget, Node, Target, VolumeHome
+from common.model import BackupTarget, Node, Target, VolumePlacement
 from manager.state.backup_targets import (
     find_backup_target,
     repository_nodes,
@@ -21,13 +21,13 @@ from manager.store.base import ObjectChange, View
 
 
 def target_for_node(
-    view: View, name: str, placements: Iterable[VolumeHome], node_id: str, unseal: Callable[[str, bytes], bytes]
+    view: View, name: str, placements: Iterable[VolumePlacement], node_id: str, unseal: Callable[[str, bytes], bytes]
 ) -> Target | None:
     """Return the target as it is sent to a node, or None if the node does not need it. `placements` are those it was sent."""
     if (target := find_backup_target(view, name)) is None:
         return None
     hosts = [host.node_id for host in repository_nodes(view, target.spec)]
-    backs_up = any(node_id in (p.node_id, *p.copies) and name in target_names(p) for p in placements)
+    backs_up = any(node_id in (p.primary, *p.replicas) and name in target_names(p) for p in placements)
     if not (backs_up or node_id in hosts):
         return None
     unsealed = unseal_backup_target(view, unseal, target)
@@ -37,7 +37,7 @@ def target_for_node(
     return unsealed if backs_up else replace(unsealed, key="", environment={})
 
 
-def target_names(*placements: VolumeHome | None) -> Iterable[str]:
+def target_names(*placements: VolumePlacement | None) -> Iterable[str]:
     return [p.spec.backup.to for p in placements if p and p.spec.backup]
 
 
@@ -47,13 +47,14 @@ def affected_targets(view: View, change: ObjectChange) -> Iterator[str]:
     match change.object:
         case BackupTarget(spec=spec):
             yield spec.name
-        case VolumeHome():
-            before, after = (obj if isinstance(obj, VolumeHome) else None for obj in versions)
+        case VolumePlacement():
+            before, after = (obj if isinstance(obj, VolumePlacement) else None for obj in versions)
             if (before and before.spec.backup) != (after and after.spec.backup):
                 yield from target_names(before, after)
         case Node(id=id):
             addresses = {
-                (obj.description.hostname, obj.description.peers) if isinstance(obj, Node) else None for obj in versions
+                (obj.description.hostname, obj.description.peer_address) if isinstance(obj, Node) else None
+                for obj in versions
             }
             if len(addresses) > 1:
                 yield from (obj.spec.name for obj in view.all(BackupTarget) if id in obj.spec.repository)

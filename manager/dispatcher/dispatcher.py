@@ -66,7 +66,7 @@ class Dispatcher:
         store: Store,
         reveal: Callable[[Secret], Secret] = lambda secret: secret,
         unlock_key: UnlockKeyGetter = lambda cluster: None,
-        others: RemoteManagers | None = None,
+        other_managers: RemoteManagers | None = None,
         cluster_key: Callable[[], bytes] = bytes,
         clock: Callable[[], float] = time.monotonic,
         usage: UsageRecorder | None = None,
@@ -75,31 +75,31 @@ class Dispatcher:
         self._store = store
         self._clock = clock
         self._events = store.watch()
-        self._other_managers = others or NoManagers(store)
+        self._other_managers = other_managers or NoManagers(store)
         self.readiness = ManagerReadiness(store, clock)
         self._sessions: dict[str, WorkerSession] = {}
         self._heartbeat_timing = current_heartbeat_timing(store.view(), 0)
         self._usage = usage or UsageRecorder()
         self._stop_reason = ""
-        self.sharing = BlobTracker(store, self._other_managers, cluster_key, self._request_blob_inventories, clock)
+        self.blob_tracker = BlobTracker(store, self._other_managers, cluster_key, self._request_blob_inventories, clock)
         statuses = StatusWriter(store, self.readiness)
         self._context = SessionContext(
             store=store,
-            directory=SubscriptionIndex(reveal, unseal),
+            subscriptions=SubscriptionIndex(reveal, unseal),
             statuses=statuses,
             liveness=NodeLiveness(store, clock, self._other_managers, self.readiness),
-            memberships=MembershipUpdates(store, unlock_key, self.sharing.grant_key),
-            sharing=self.sharing,
+            memberships=MembershipUpdates(store, unlock_key, self.blob_tracker.grant_key),
+            blob_tracker=self.blob_tracker,
             debounce=AssignmentDebouncer(),
             drain=DrainBarrier(store, self._endpoint_acks, self._other_managers.nodes_at_revision, statuses.flush),
             usage=self._usage,
             volumes=VolumeStateWriter(store),
             clock=clock,
-            rhythm=lambda: self._heartbeat_timing,
+            heartbeat_timing=lambda: self._heartbeat_timing,
         )
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(SESSION_PATH, self._serve), *manager_routes.routes(self), *self.sharing.routes()]
+        return [web.get(SESSION_PATH, self._serve), *manager_routes.routes(self), *self.blob_tracker.routes()]
 
     @property
     def sessions(self) -> frozenset[str]:
@@ -129,7 +129,7 @@ class Dispatcher:
                 group.create_task(self._context.liveness.run(), name="liveness")
                 group.create_task(self.readiness.run(), name="readiness")
                 group.create_task(self._monitor_sessions(), name="sessions")
-                group.create_task(self.sharing.run(), name="blob tracker")
+                group.create_task(self.blob_tracker.run(), name="blob tracker")
                 group.create_task(self._context.debounce.run(), name="debounce")
                 group.create_task(self._usage.run(), name="usage")
         finally:
@@ -220,7 +220,7 @@ class Dispatcher:
         async for event in self._events:
             view = self._store.view()
             for change in event.changes:
-                self._context.directory.apply_change(view, change)
+                self._context.subscriptions.apply_change(view, change)
                 self._mark_membership(change)
                 if change.after is None and isinstance(change.before, Service):
                     self._context.debounce.expect_series()

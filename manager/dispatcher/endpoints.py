@@ -46,7 +46,7 @@ def build_endpoint(view: View, id: str) -> ServiceEndpoint | None:
         ports=ports,
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
         web=web,
-        wakes=bool(web) and wakes_on_request(service.spec) and not service.stopped,
+        scales_from_zero=bool(web) and wakes_on_request(service.spec) and not service.stopped,
         backends=list(_backends(view, service, network_id)),
     )
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from common.errors import NoSpace, Unavailable
-from common.model import VolumeHome
+from common.model import VolumePlacement
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck
 from manager.store.base import Store
 
@@ -57,7 +57,7 @@ class HeartbeatAcks:
         self._awaiting_quorum.append((receipt, batch))
         while self._awaiting_quorum and self._awaiting_quorum[0][0].term != receipt.term:
             self._awaiting_quorum.popleft()
-        while self._awaiting_quorum and self._awaiting_quorum[0][0].heard <= receipt.led:
+        while self._awaiting_quorum and self._awaiting_quorum[0][0].received_at <= receipt.confirmed_at:
             confirmed, heartbeats = self._awaiting_quorum.popleft()
             for heartbeat, at in heartbeats.items():
                 heartbeat.acked_at, heartbeat.revision = at, confirmed.revision
@@ -73,7 +73,7 @@ class HeartbeatAcks:
         while True:
             await self._store.wait_for_leadership(True)
             while self._store.is_leader():
-                if self._store.view().count(VolumeHome):
+                if self._store.view().count(VolumePlacement):
                     await self._confirm_leadership()
                 await asyncio.sleep(CONFIRM_INTERVAL)
 

@@ -51,8 +51,8 @@ def heartbeat_grace_period(view: View) -> float:
 class HeartbeatTiming(NamedTuple):
     """Holds a worker's heartbeat interval, and the response timeout after which it tries another manager, in seconds."""
 
-    heartbeat: float
-    silence: float
+    interval: float
+    timeout: float
 
 
 def current_heartbeat_timing(view: View, sessions: int) -> HeartbeatTiming:
@@ -128,8 +128,10 @@ class NodeLiveness:
 
         def mark_ready(node: Node) -> Node:
             status = NodeStatus(state="ready", addr=address or _manager_host(node) or node.status.addr)
-            guests = [guest for guest in node.guests if guest.container_id in hello.guests]
-            return replace(node, description=hello.description, status=status, guests=guests, instance=hello.instance)
+            guests = [guest for guest in node.attached_containers if guest.container_id in hello.attached_containers]
+            return replace(
+                node, description=hello.description, status=status, attached_containers=guests, instance=hello.instance
+            )
 
         await self._node_updates.update(node_id, mark_ready)
 

@@ -87,7 +87,7 @@ def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:
         result = dispatcher.open_local_log(request.query.get("node", ""), params)
         if result is None:
             raise NotFound("the task's node has no session with this manager")
-        return await http.stream_response(request, _frames(result), "application/octet-stream", whole=True)
+        return await http.stream_response(request, _frames(result), "application/octet-stream", must_complete=True)
 
     async def handle_network_check(request: web.Request) -> web.Response:
         try:

@@ -26,7 +26,7 @@ from common.model import (
     TaskStatus,
     Version,
     Volume,
-    VolumeHome,
+    VolumePlacement,
     WebCertificate,
 )
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
@@ -98,7 +98,7 @@ class NodeAssignments:
             self._dirty["holds"][content.id] = None
         for volume in view.all(Volume):
             self._dirty["volumes"][volume.id] = None
-        for placement in view.all(VolumeHome):
+        for placement in view.all(VolumePlacement):
             self._dirty["homes"][placement.id] = None
         for id in (*(cert.id for cert in view.all(WebCertificate)), *proxy_config.certificate_secret_ids(view)):
             self._dirty["certificates"][id] = None
@@ -149,7 +149,7 @@ class NodeAssignments:
             self._sent[kind][id] = comparable
             changed[id] = desired
         if kind in SUBSCRIBED_KINDS:
-            self._update_subscription(view, kind, id, held=desired is not None)
+            self._update_subscription(view, kind, id, subscribe=desired is not None)
 
     def _desired_object(self, view: View, kind: str, id: str) -> Any:
         match kind:
@@ -160,7 +160,7 @@ class NodeAssignments:
                 return network if network and self._needs_network(view, network) else None
             case "secrets":
                 secret = view.get(Secret, id) if self._ref_counts[kind, id] else None
-                return self._subscriptions.reveal(secret) if secret else None
+                return self._subscriptions.unseal_secret(secret) if secret else None
             case "homes":
                 return volume_placements.placement_for_node(view, id, self.node_id)
             case "targets":
@@ -181,7 +181,9 @@ class NodeAssignments:
             case "volumes":
                 return view.get(Volume, id)
             case "certificates":
-                return proxy_config.load_certificate(view, id, self._subscriptions.reveal, self._subscriptions.unseal)
+                return proxy_config.load_certificate(
+                    view, id, self._subscriptions.unseal_secret, self._subscriptions.unseal
+                )
             case "web":
                 return self._subscriptions.proxy_settings(view)
             case "holds":
@@ -211,11 +213,17 @@ class NodeAssignments:
         service = view.get(Service, task.service_id)
         labels = service.spec.labels if service else {}
         resolved = resolve_task(
-            view, task, restarts=(), tries=0, settled_at=None, replaces="", service_annotations=labels or None
+            view,
+            task,
+            restarts=(),
+            consecutive_restarts=0,
+            settled_at=None,
+            replaces="",
+            service_annotations=labels or None,
         )
         if service is not None:
             flags = {"confined": service.spec.confined, "fresh": service.spec.schedule is not None}
-            resolved = replace(resolved, has_account=registry_auth.has_credentials(view, service), **flags)
+            resolved = replace(resolved, has_credentials=registry_auth.has_credentials(view, service), **flags)
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:
             # The service was deleted, so keep the spec that was last sent.
@@ -242,8 +250,8 @@ class NodeAssignments:
         if sent is not None and _should_serve(sent) and not _should_serve(task):
             self._subscriptions.mark_endpoints(endpoints.task_endpoint_ids(sent))
 
-    def _update_subscription(self, view: View, kind: str, id: str, *, held: bool) -> None:
-        if held:
+    def _update_subscription(self, view: View, kind: str, id: str, *, subscribe: bool) -> None:
+        if subscribe:
             self._subscriptions.subscribe(kind, id, self)
         else:
             self._subscriptions.unsubscribe(kind, id, self)
@@ -276,20 +284,20 @@ def _dependencies_of(task: Task | None) -> frozenset[ObjectRef]:
     ]
     refs += [("secrets", id) for id in referenced_secret_ids(task.spec)]
     refs += [("configs", id) for id in referenced_config_ids(task.spec)]
-    if task.has_account:
+    if task.has_credentials:
         refs.append(("accounts", task.service_id))
     return frozenset(refs)
 
 
 def _blob_assignment(content: RegistryContent | None, node_id: str) -> BlobAssignment | None:
-    if content is None or node_id not in content.wanted:
+    if content is None or node_id not in content.assigned_nodes:
         return None
     return BlobAssignment(digest=content.id, size=content.size, held=node_id in content.holders)
 
 
 def _attached_network_ids(view: View, node_id: str) -> frozenset[str]:
     node = view.get(Node, node_id)
-    return frozenset(guest.network_id for guest in node.guests) if node else frozenset()
+    return frozenset(guest.network_id for guest in node.attached_containers) if node else frozenset()
 
 
 def _should_serve(task: Task | None) -> bool:

@@ -40,7 +40,7 @@ def build_peer(view: View, id: str) -> Peer | None:
         port=port,
         addresses=[address.partition("/")[0] for address in addresses],
         names=_container_names(node).get(id, []),
-        shows_clients=owner == node_id and node is not None and node.description.shows_clients,
+        preserves_client_ip=owner == node_id and node is not None and node.description.preserves_client_ip,
         wireguard=_wireguard_keys(node) if _is_encrypted(view, network_id) else None,
     )
 
@@ -59,7 +59,7 @@ def peer_ids_on_network(view: View, network_id: str) -> Iterator[str]:
 
 def peers_affected_by_task(before: Task | None, after: Task | None) -> Iterable[str]:
     nodes = {task.node_id for task in (before, after) if task is not None}
-    return _changed_ids(_task_addresses(before), _task_addresses(after), everything=len(nodes) > 1)
+    return _changed_ids(_task_addresses(before), _task_addresses(after), include_unchanged=len(nodes) > 1)
 
 
 def peers_affected_by_node(view: View, before: Node | None, after: Node | None) -> Iterable[str]:
@@ -76,9 +76,9 @@ def peers_affected_by_node(view: View, before: Node | None, after: Node | None) 
     yield from _changed_ids(
         _node_addresses(before),
         _node_addresses(after),
-        everything=moved or _preserves_client_addresses(before) != _preserves_client_addresses(after),
+        include_unchanged=moved or _preserves_client_addresses(before) != _preserves_client_addresses(after),
     )
-    yield from _changed_ids(_container_names(before), _container_names(after), everything=False)
+    yield from _changed_ids(_container_names(before), _container_names(after), include_unchanged=False)
 
 
 def _peer_ids_on_node(view: View, node: Node | None) -> Iterator[str]:
@@ -89,7 +89,7 @@ def _peer_ids_on_node(view: View, node: Node | None) -> Iterator[str]:
 
 
 def _preserves_client_addresses(node: Node | None) -> bool:
-    return node is not None and node.description.shows_clients
+    return node is not None and node.description.preserves_client_ip
 
 
 def _wireguard_keys(node: Node | None) -> WireGuard | None:
@@ -102,10 +102,10 @@ def _is_encrypted(view: View, network_id: str) -> bool:
 
 
 def _changed_ids(
-    before: Mapping[str, Sequence[str]], after: Mapping[str, Sequence[str]], *, everything: bool
+    before: Mapping[str, Sequence[str]], after: Mapping[str, Sequence[str]], *, include_unchanged: bool
 ) -> Iterator[str]:
     for id in dict.fromkeys((*before, *after)):
-        if everything or before.get(id) != after.get(id):
+        if include_unchanged or before.get(id) != after.get(id):
             yield id
 
 
@@ -118,7 +118,9 @@ def _task_addresses(task: Task | None) -> dict[str, Sequence[str]]:
 
 def _container_names(node: Node | None) -> dict[str, list[str]]:
     return (
-        {_container_peer_id(node, container): container.names for container in node.guests} if node is not None else {}
+        {_container_peer_id(node, container): container.names for container in node.attached_containers}
+        if node is not None
+        else {}
     )
 
 
@@ -130,4 +132,4 @@ def _node_addresses(node: Node | None) -> dict[str, Sequence[str]]:
     if node is None:
         return {}
     addresses: dict[str, Sequence[str]] = {f"{a.network_id}/{node.id}": a.addresses for a in node.attachments}
-    return addresses | {_container_peer_id(node, guest): guest.addresses for guest in node.guests}
+    return addresses | {_container_peer_id(node, guest): guest.addresses for guest in node.attached_containers}

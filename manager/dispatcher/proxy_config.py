@@ -14,7 +14,7 @@ from manager.store.base import ObjectChange, View
 SETTINGS_ID = "cluster"  # the only key in Assignments.web
 
 
-def build_proxy_settings(view: View, reveal: Callable[[Secret], Secret]) -> WebSettings | None:
+def build_proxy_settings(view: View, unseal_secret: Callable[[Secret], Secret]) -> WebSettings | None:
     """Return the proxy settings, or None if no service has a route."""
     if not any(view.sizes(Service, "web")):
         return None
@@ -23,11 +23,11 @@ def build_proxy_settings(view: View, reveal: Callable[[Secret], Secret]) -> WebS
     secrets = [view.get(Secret, id) for id in dict.fromkeys(route.accounts for route in routes if route.accounts)]
     configs = [view.get(Config, id) for id in dict.fromkeys(id for route in routes for id in route.errors.values())]
     return WebSettings(
-        mark=cluster_marker(view),
+        probe_token=cluster_marker(view),
         thumbprint=config.thumbprint,
         trusted=config.trusted,
         proxy_protocol=config.proxy_protocol,
-        accounts={secret.id: reveal(secret).spec.data for secret in secrets if secret},
+        accounts={secret.id: unseal_secret(secret).spec.data for secret in secrets if secret},
         pages={config.id: config.spec.data for config in configs if config},
     )
 
@@ -39,7 +39,7 @@ def cluster_marker(view: View) -> str:
 
 
 def load_certificate(
-    view: View, id: str, reveal: Callable[[Secret], Secret], unseal: Callable[[str, bytes], bytes]
+    view: View, id: str, unseal_secret: Callable[[Secret], Secret], unseal: Callable[[str, bytes], bytes]
 ) -> Certificate | None:
     """Return a certificate with its key. `id` identifies a cluster-managed certificate or a secret that a route refers to."""
     managed = view.get(WebCertificate, id)
@@ -47,7 +47,11 @@ def load_certificate(
         key = unseal(id, managed.sealed_key).decode() if managed.chain else ""
         return Certificate(names=managed.spec.names, chain=managed.chain, key=key) if key else None
     secret = view.get(Secret, id)
-    return _parse_user_certificate(reveal(secret).spec.data) if secret and id in certificate_secret_ids(view) else None
+    return (
+        _parse_user_certificate(unseal_secret(secret).spec.data)
+        if secret and id in certificate_secret_ids(view)
+        else None
+    )
 
 
 def certificate_secret_ids(view: View) -> Iterator[str]:

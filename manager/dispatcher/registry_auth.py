@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from common.model import RegistryAccount, Service
+from common.model import ClusterCredentials, Service
 from common.protocol.wire import ServiceCredentials
 from manager.state import cluster_credentials, pull_credentials
 from manager.store.base import View
 
 
 def has_credentials(view: View, service: Service) -> bool:
-    return bool(service.account or cluster_credentials.credentials_for_service(view, service))
+    return bool(service.credentials or cluster_credentials.credentials_for_service(view, service))
 
 
 def credentials_for_service(
@@ -24,13 +24,15 @@ def credentials_for_service(
         unseal, cluster_credentials.credentials_for_service(view, service)
     )
     header = (
-        unseal(pull_credentials.credentials_seal_id(service.id), service.account).decode() if service.account else ""
+        unseal(pull_credentials.credentials_seal_id(service.id), service.credentials).decode()
+        if service.credentials
+        else ""
     )
     first = next(cluster_credentials.image_registries(service.spec), "")
     return ServiceCredentials(id=service.id, header=header or by_registry.get(first, ""), registries=by_registry)
 
 
-def affected_services(view: View, account: RegistryAccount) -> Iterator[str]:
+def affected_services(view: View, account: ClusterCredentials) -> Iterator[str]:
     """Yield the IDs of the services that use these credentials. Credentials change rarely, so a full scan is acceptable."""
     for service in view.all(Service):
         specs = (service.spec, service.previous_spec)

@@ -45,7 +45,7 @@ RETRY_DELAY = 0.5  # seconds before a failed node registration is retried
 
 MAX_PENDING_REQUESTS = 100  # per worker
 
-EMPTY_HEARTBEAT = wire.encode(wire.Beat())
+EMPTY_HEARTBEAT = wire.encode(wire.Heartbeat())
 
 log = structlog.get_logger()
 
@@ -55,17 +55,17 @@ class SessionContext:
     """Holds the components that all sessions of a dispatcher share."""
 
     store: Store
-    directory: SubscriptionIndex
+    subscriptions: SubscriptionIndex
     statuses: StatusWriter
     liveness: NodeLiveness
     memberships: MembershipUpdates
-    sharing: BlobTracker
+    blob_tracker: BlobTracker
     debounce: AssignmentDebouncer
     drain: DrainBarrier
     usage: UsageRecorder
     volumes: VolumeStateWriter
     clock: Callable[[], float]
-    rhythm: Callable[[], HeartbeatTiming]
+    heartbeat_timing: Callable[[], HeartbeatTiming]
 
 
 class WorkerSession:
@@ -87,10 +87,10 @@ class WorkerSession:
         self._locked = locked
         self._socket = socket
         self._context = parts
-        self._assignments = NodeAssignments(hello.node_id, parts.directory, self._schedule_flush, self.close)
+        self._assignments = NodeAssignments(hello.node_id, parts.subscriptions, self._schedule_flush, self.close)
         self.endpoint_acks = EndpointAcks(lambda: not self._sequence or self._assignments.has_dirty_endpoints)
         self._control_queue: deque[
-            LogControlMessage | wire.BlobSourceReply | wire.Recount | wire.Drained | wire.LoadRequest
+            LogControlMessage | wire.BlobSourceReply | wire.BlobInventoryRequest | wire.Drained | wire.LoadRequest
         ] = deque()
         self._network_check_queue: deque[wire.NetworkRequest] = deque()
         self._request_tasks: set[asyncio.Task[None]] = set()
@@ -100,7 +100,7 @@ class WorkerSession:
         self._started = False
         self._close_reason = ""
         self._sequence = 0
-        self._heartbeat_timing = parts.rhythm()  # as last sent to the worker
+        self._heartbeat_timing = parts.heartbeat_timing()  # as last sent to the worker
         self._heartbeat = SessionHeartbeat()
         self._heartbeat_due = False
         self._sending = self._changes_due = False
@@ -113,7 +113,7 @@ class WorkerSession:
         self._wake_writer()
 
     def request_blob_inventory(self) -> None:
-        self._queue_control(wire.Recount())
+        self._queue_control(wire.BlobInventoryRequest())
 
     def close(self, reason: str) -> None:
         """Close the session and send `reason` to the worker."""
@@ -128,7 +128,7 @@ class WorkerSession:
     async def is_alive(self, beats: float) -> bool:
         """Return whether the worker sends a message within `beats` heartbeat intervals."""
         self._message_received.clear()
-        return await wait_event(beats * self._heartbeat_timing.heartbeat, self._message_received)
+        return await wait_event(beats * self._heartbeat_timing.interval, self._message_received)
 
     async def run(self, address: str, admit: Callable[[WorkerSession], Awaitable[None]]) -> None:
         """Serve until either side closes the session. `admit` is called after the welcome and raises to reject the session."""
@@ -141,7 +141,7 @@ class WorkerSession:
                 for task in (writer, startup, *self._request_tasks):
                     task.cancel()
         finally:
-            self._context.directory.unregister(self._assignments)
+            self._context.subscriptions.unregister(self._assignments)
             self._assignments.unsubscribe_all()
             self.logs.close()
             self.network_checks.close()
@@ -151,7 +151,7 @@ class WorkerSession:
     async def _start(self, address: str, admit: Callable[[WorkerSession], Awaitable[None]]) -> None:
         """Admit the session and catch up with the store first, because a stale view would revoke tasks that another manager assigned."""
         await admit(self)
-        self._context.directory.register(self._assignments)
+        self._context.subscriptions.register(self._assignments)
         await self._context.store.barrier()
         self._started = True
         self._wake_writer()
@@ -188,13 +188,13 @@ class WorkerSession:
         if self._started:
             self._context.liveness.record_local_heartbeat(self.node_id)
         match message:
-            case wire.Beat():
+            case wire.Heartbeat():
                 if self._started and message.at:
                     self._context.liveness.acks.record_heartbeat(self._heartbeat, message.at)
                 await self._handle_heartbeat()
             case wire.StatusBatch():
                 self._context.statuses.put(self.node_id, message.updates)
-            case wire.Report():
+            case wire.DescriptionUpdate():
                 check_description_size(message.description)
                 await self._update_description(message.description)
             case wire.LogChunk():
@@ -203,14 +203,14 @@ class WorkerSession:
                 self.network_checks.receive(message)
             case wire.LoadReport():
                 self.load_queries.receive(message)
-            case wire.Holds():
-                self._context.sharing.handle_report(self.node_id, message)
+            case wire.BlobInventory():
+                self._context.blob_tracker.handle_report(self.node_id, message)
             case wire.EndpointsApplied():
                 self.endpoint_acks.record_applied(message.sequence)
             case wire.Usage():
                 self._context.usage.add_report(self.node_id, message)
             case wire.VolumeStates():
-                self._context.volumes.put(self.node_id, message.states, whole=not self._has_volume_states)
+                self._context.volumes.put(self.node_id, message.states, complete=not self._has_volume_states)
                 self._has_volume_states = True
             case wire.BlobSourceRequest() | wire.Drain():
                 self._handle_request(message)
@@ -222,7 +222,7 @@ class WorkerSession:
 
         async def respond() -> None:
             if isinstance(request, wire.BlobSourceRequest):
-                self._queue_control(await self._context.sharing.find_source(self.node_id, request))
+                self._queue_control(await self._context.blob_tracker.find_source(self.node_id, request))
             else:
                 await self._context.drain.wait_for_cluster()
                 self._queue_control(wire.Drained(id=request.id))
@@ -244,7 +244,8 @@ class WorkerSession:
         self._wake_writer()
 
     def _queue_control(
-        self, message: LogControlMessage | wire.BlobSourceReply | wire.Recount | wire.Drained | wire.LoadRequest
+        self,
+        message: LogControlMessage | wire.BlobSourceReply | wire.BlobInventoryRequest | wire.Drained | wire.LoadRequest,
     ) -> None:
         self._control_queue.append(message)
         self._wake_writer()
@@ -256,7 +257,7 @@ class WorkerSession:
 
     async def _write_loop(self) -> None:
         heartbeat, silence = self._heartbeat_timing
-        await self._send(wire.Welcome(node_id=self.node_id, heartbeat=heartbeat, silence=silence))
+        await self._send(wire.Welcome(node_id=self.node_id, heartbeat=heartbeat, silence_timeout=silence))
         while not self._close_reason:
             await self._wake.wait()
             self._wake.clear()
@@ -279,23 +280,23 @@ class WorkerSession:
 
     def _comparable_digest(self) -> str:
         """Return the digest of the sent assignments, or "" for a worker of an older release, which drops unknown fields."""
-        return self._assignments.digest() if {*SUPPORTED_FEATURES} <= {*self._hello.description.task_fields} else ""
+        return self._assignments.digest() if {*SUPPORTED_FEATURES} <= {*self._hello.description.features} else ""
 
     async def _handle_heartbeat(self) -> None:
         """Respond to a heartbeat directly if the connection is idle, as it usually is, and otherwise through the writer."""
-        if self._sending or self._heartbeat_timing != self._context.rhythm():
+        if self._sending or self._heartbeat_timing != self._context.heartbeat_timing():
             self._heartbeat_due = True
             self._wake_writer()
         else:
             at = self._acked_timestamp()
-            await self._socket.send_bytes(wire.encode(wire.Beat(at=at)) if at else EMPTY_HEARTBEAT)
+            await self._socket.send_bytes(wire.encode(wire.Heartbeat(at=at)) if at else EMPTY_HEARTBEAT)
 
     async def _send_heartbeat_response(self) -> None:
         """Send one response for all heartbeats received so far, including the heartbeat timing if it has changed."""
         self._heartbeat_due = False
-        previous, self._heartbeat_timing = self._heartbeat_timing, self._context.rhythm()
+        previous, self._heartbeat_timing = self._heartbeat_timing, self._context.heartbeat_timing()
         heartbeat, silence = self._heartbeat_timing if self._heartbeat_timing != previous else (0.0, 0.0)
-        await self._send(wire.Beat(heartbeat=heartbeat, silence=silence, at=self._acked_timestamp()))
+        await self._send(wire.Heartbeat(heartbeat=heartbeat, silence_timeout=silence, at=self._acked_timestamp()))
 
     def _acked_timestamp(self) -> float:
         """Return the latest heartbeat timestamp that the leader has acknowledged, or 0.

@@ -15,17 +15,17 @@ from msgspec.structs import replace
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import (
     Cluster,
+    ClusterCredentials,
     Config,
     Network,
     Node,
-    RegistryAccount,
     RegistryContent,
     Secret,
     Service,
     Task,
     TaskState,
     Volume,
-    VolumeHome,
+    VolumePlacement,
 )
 from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
@@ -54,7 +54,7 @@ class SubscriptionIndex:
         unseal: Callable[[str, bytes], bytes] = lambda id, sealed: sealed,
     ) -> None:
         self.unseal = unseal
-        self.reveal = reveal
+        self.unseal_secret = reveal
         self._nodes: dict[str, Subscriber] = {}
         self._subscribers: defaultdict[tuple[str, str], dict[str, Subscriber]] = defaultdict(dict)
         self._endpoints: dict[str, ServiceEndpoint | None] = {}
@@ -98,7 +98,7 @@ class SubscriptionIndex:
 
     def proxy_settings(self, view: View) -> WebSettings | None:
         if not self._proxy_settings:
-            self._proxy_settings.append(proxy_config.build_proxy_settings(view, self.reveal))
+            self._proxy_settings.append(proxy_config.build_proxy_settings(view, self.unseal_secret))
         return self._proxy_settings[0]
 
     # -- change propagation
@@ -132,9 +132,9 @@ class SubscriptionIndex:
             case Volume(id=id):
                 for subscriber in self._nodes.values():
                     subscriber.mark_dirty("volumes", id)
-            case VolumeHome():
+            case VolumePlacement():
                 self._mark_placement(change)
-            case RegistryAccount():
+            case ClusterCredentials():
                 for id in registry_auth.affected_services(view, change.object):
                     self._mark_credentials(view, id)
 
@@ -154,7 +154,7 @@ class SubscriptionIndex:
         services = [s for s in (change.before, change.after) if isinstance(s, Service)]
         networks = dict.fromkeys(id for service in services for id in networks_of_service(service))
         self.mark_endpoints(endpoints.endpoint_id(change.object.id, network_id) for network_id in networks)
-        if len({service.account for service in services}) > 1:
+        if len({service.credentials for service in services}) > 1:
             self._mark_credentials(view, change.object.id)
         if len(services) > 1 and _spec_changed_in_place(*services):
             for task in view.find(Task, "service", change.object.id):
@@ -205,7 +205,7 @@ class SubscriptionIndex:
             self._mark_peers(list(self._peers))
 
     def _mark_content(self, id: str, change: ObjectChange) -> None:
-        node_lists = [c.wanted for c in (change.before, change.after) if isinstance(c, RegistryContent)]
+        node_lists = [c.assigned_nodes for c in (change.before, change.after) if isinstance(c, RegistryContent)]
         for node_id in dict.fromkeys(node_id for ids in node_lists for node_id in ids):
             if node_id in self._nodes:
                 self._nodes[node_id].mark_dirty("holds", id)
@@ -216,7 +216,7 @@ class SubscriptionIndex:
             self._mark_subscribers("networks", peers.peer_network_id(id), id, as_kind="peers")
 
     def _mark_attached_networks(self, change: ObjectChange) -> None:
-        before, after = ([*n.guests] if isinstance(n, Node) else [] for n in (change.before, change.after))
+        before, after = ([*n.attached_containers] if isinstance(n, Node) else [] for n in (change.before, change.after))
         for guest in [guest for guest in (*before, *after) if guest not in before or guest not in after]:
             self._nodes[change.object.id].mark_dirty("networks", guest.network_id)
 

@@ -6,23 +6,25 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from common.model import EPOCH, Node, Version, VolumeHome, VolumeState
+from common.model import EPOCH, Node, Version, VolumePlacement, VolumeState
 from manager.store.base import ObjectChange, View
 from manager.store.indices import placement_node_ids
 
 
-def placement_for_node(view: View, id: str, node_id: str) -> VolumeHome | None:
+def placement_for_node(view: View, id: str, node_id: str) -> VolumePlacement | None:
     """Return the placement as it is sent to a node, with the addresses of the other nodes, or None if the node is not involved.
 
     The reported states are reduced to which nodes have a replica. The rest changes constantly and would cause repeated updates.
     """
-    placement = view.get(VolumeHome, id)
+    placement = view.get(VolumePlacement, id)
     if placement is None or node_id not in placement_node_ids(placement):
         return None
     others = (view.get(Node, other) for other in sorted({*placement_node_ids(placement)} - {node_id}))
-    addresses = {other.id: other.description.peers for other in others if other and other.description.peers}
+    addresses = {
+        other.id: other.description.peer_address for other in others if other and other.description.peer_address
+    }
     replicas = {
-        other: VolumeState(number=1) for other, state in sorted(placement.states.items()) if state.taken != EPOCH
+        other: VolumeState(epoch=1) for other, state in sorted(placement.states.items()) if state.taken_at != EPOCH
     }
     return replace(placement, states=replicas, addresses=addresses, version=Version(), updated_at=EPOCH)
 
@@ -31,13 +33,13 @@ def affected_nodes(change: ObjectChange) -> set[str]:
     return {
         id
         for placement in (change.before, change.after)
-        if isinstance(placement, VolumeHome)
+        if isinstance(placement, VolumePlacement)
         for id in placement_node_ids(placement)
     }
 
 
-def placements_affected_by_node(view: View, change: ObjectChange) -> Iterator[VolumeHome]:
+def placements_affected_by_node(view: View, change: ObjectChange) -> Iterator[VolumePlacement]:
     """Yield the placements that involve a node whose peer address has changed."""
     nodes = [node for node in (change.before, change.after) if isinstance(node, Node)]
-    if len({node.description.peers for node in nodes}) > 1:
-        yield from view.find(VolumeHome, "node", change.object.id)
+    if len({node.description.peer_address for node in nodes}) > 1:
+        yield from view.find(VolumePlacement, "node", change.object.id)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from common.aio.timeouts import wait_event
 from common.errors import NoSpace, Unavailable, VersionConflict
-from common.model import Node, VolumeHome, VolumeState
+from common.model import Node, VolumePlacement, VolumeState
 from manager.dispatcher.status import COMMIT_RETRY_DELAY
 from manager.state.lookup import node_name
 from manager.store.base import Put, Store, View
@@ -42,16 +42,18 @@ class VolumeStateWriter:
         self._has_pending = asyncio.Event()
         self._urgent = asyncio.Event()  # skips the batch delay: services are down until a handover is recorded
 
-    def put(self, node_id: str, states: Mapping[str, VolumeState], *, whole: bool) -> None:
+    def put(self, node_id: str, states: Mapping[str, VolumeState], *, complete: bool) -> None:
         """Queue a node's states. A `complete` report implies that the node has no data for any other volume."""
         view = self._store.view()
-        previous = [p for p in view.find(VolumeHome, "node", node_id) if node_id in p.states] if whole else []
+        previous = [p for p in view.find(VolumePlacement, "node", node_id) if node_id in p.states] if complete else []
         reported = {
-            name: _normalize_state(view, state) for name, state in states.items() if view.find(VolumeHome, "name", name)
+            name: _normalize_state(view, state)
+            for name, state in states.items()
+            if view.find(VolumePlacement, "name", name)
         }
         for name, state in ({p.spec.name: VolumeState() for p in previous} | reported).items():
             self._pending[node_id, name] = state
-            if any(p.closed and state.handed == p.closing for p in view.find(VolumeHome, "name", name)):
+            if any(p.closed and state.handoff_count == p.close_count for p in view.find(VolumePlacement, "name", name)):
                 self._urgent.set()
         if self._pending:
             self._has_pending.set()
@@ -85,12 +87,12 @@ class VolumeStateWriter:
 def placement_changes(view: View, batch: Mapping[StateKey, VolumeState]) -> list[Put]:
     """Return the placement updates for these states. An empty state is recorded only for the primary."""
     updated: dict[str, dict[str, VolumeState]] = {}
-    by_name = {name: placement for _, name in batch for placement in view.find(VolumeHome, "name", name)}
+    by_name = {name: placement for _, name in batch for placement in view.find(VolumePlacement, "name", name)}
     for (node_id, name), state in batch.items():
         if placement := by_name.get(name):
             states = updated.setdefault(name, dict(placement.states))
             states.pop(node_id, None)
-            if state != VolumeState() or node_id == placement.node_id:
+            if state != VolumeState() or node_id == placement.primary:
                 states[node_id] = state
     return [
         Put(replace(by_name[name], states=states)) for name, states in updated.items() if states != by_name[name].states
@@ -106,6 +108,6 @@ def _normalize_state(view: View, state: VolumeState) -> VolumeState:
 
     return replace(
         state,
-        aside=state.aside[:MAX_SET_ASIDE_NAMES],
-        trouble=_OBJECT_ID_PATTERN.sub(name, state.trouble[:MAX_ERROR_LENGTH]),
+        preserved_volumes=state.preserved_volumes[:MAX_SET_ASIDE_NAMES],
+        error=_OBJECT_ID_PATTERN.sub(name, state.error[:MAX_ERROR_LENGTH]),
     )

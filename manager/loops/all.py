@@ -31,12 +31,14 @@ from manager.state.vault import Vault
 
 
 def all_loops(
-    ids: IdGenerator = object_id, vault: Vault | None = None, silence: Callable[[str], float] = lambda node_id: 0.0
+    ids: IdGenerator = object_id,
+    vault: Vault | None = None,
+    heartbeat_age: Callable[[str], float] = lambda node_id: 0.0,
 ) -> list[Loop]:
     """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
     usage = NodeLoadCache()
     return [
-        VolumePlacementLoop(silence),
+        VolumePlacementLoop(heartbeat_age),
         ConstraintEnforcer(),
         ReplicatedServiceLoop(ids),
         GlobalServiceLoop(ids),

@@ -135,7 +135,7 @@ def _node_keys(change: ObjectChange) -> tuple[str, ...]:
 
 def _keys_if_addresses_freed(change: ObjectChange) -> tuple[str, ...]:
     before, after = (
-        len(node.guests) + len(node.attachments) if isinstance(node, Node) else 0
+        len(node.attached_containers) + len(node.attachments) if isinstance(node, Node) else 0
         for node in (change.before, change.after)
     )
     return ("waiting", "nodes", "tasks") if after < before else ()

@@ -73,22 +73,24 @@ class Rebalancer(TaskCreatingLoop):
             return []
         if key == NODES:
             automatic = (
-                cluster.rebalances and cluster.rebalancing is None and not find_outdated_manager(view, REBALANCING)
+                cluster.auto_rebalance
+                and cluster.rebalancing_since is None
+                and not find_outdated_manager(view, REBALANCING)
             )
-            return [Put(replace(cluster, rebalancing=view.now + AUTO_REBALANCE_DELAY))] if automatic else []
+            return [Put(replace(cluster, rebalancing_since=view.now + AUTO_REBALANCE_DELAY))] if automatic else []
         steps = [step for task in [*self._moving.values()] for step in self._advance_move(view, task)]
         if self._moving:
             return [*steps, Requeue(MOVES, view.now + POLL_INTERVAL)]
-        if cluster.rebalancing is None:
+        if cluster.rebalancing_since is None:
             self._failed_services.clear()
             return []
-        if view.now < cluster.rebalancing:
-            return [Requeue(MOVES, cluster.rebalancing)]
-        return [*self._start_moves(view)] or [Put(replace(cluster, rebalancing=None))]
+        if view.now < cluster.rebalancing_since:
+            return [Requeue(MOVES, cluster.rebalancing_since)]
+        return [*self._start_moves(view)] or [Put(replace(cluster, rebalancing_since=None))]
 
     def _start_moves(self, view: View) -> Iterator[Change]:
         moves = plan_moves(
-            view, self._usage.node_loads(view), MAX_CONCURRENT_MOVES, self._failed_services, at_once=True
+            view, self._usage.node_loads(view), MAX_CONCURRENT_MOVES, self._failed_services, concurrent=True
         )
         for service, old, node_id in moves:
             task = new_task(service, self._new_id(), slot=old.slot, node_id=node_id)

@@ -19,13 +19,13 @@ def advance_canary(view: View, service: Service, rollout: Rollout) -> Iterator[C
     canary = service.spec.canary
     if canary is None:
         yield Put(promote_canary(service, view.now))
-    elif rollout.outdated_slots or rollout.in_progress_slots or (canary.quiet and awaits_approval(service)):
+    elif rollout.outdated_slots or rollout.in_progress_slots or (canary.quiet_period and awaits_approval(service)):
         if (updated := resume_canary(service)) != service:
             yield Put(updated)
     elif until := rollout.monitor_deadline:
         yield Requeue(service.id, until)
-    elif canary.quiet:
-        yield from _await_quiet_period(view, service, rollout, canary.quiet)
+    elif canary.quiet_period:
+        yield from _await_quiet_period(view, service, rollout, canary.quiet_period)
     elif (updated := request_approval(service, _approval_message(service, rollout), view.now)) != service:
         yield Put(updated)
 

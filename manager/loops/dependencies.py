@@ -65,15 +65,24 @@ def _reconcile_service(view: View, service: Service) -> Iterator[Change]:
         return
     generations, status = _dependency_generations(view, service), service.update_status
     if not awaits_dependencies(service):
-        changed = any(service.followed.get(name, current) != current for name, current in generations.items())
+        changed = any(
+            service.dependency_generations.get(name, current) != current for name, current in generations.items()
+        )
         if changed and not is_job(service) and (status is None or status.completed_at is not None):
             yield Put(force_new_version(service))
-        elif generations.keys() - service.followed.keys():
-            yield Put(replace(service, followed=service.followed | generations))
+        elif generations.keys() - service.dependency_generations.keys():
+            yield Put(replace(service, dependency_generations=service.dependency_generations | generations))
     elif first_unmet_dependency(view, service) is None:
         if status is not None and status.completed_at is None:
             status = replace(status, started_at=view.now)
-        yield Put(replace(service, cleared=current_generation(service), followed=generations, update_status=status))
+        yield Put(
+            replace(
+                service,
+                unblocked_generation=current_generation(service),
+                dependency_generations=generations,
+                update_status=status,
+            )
+        )
 
 
 def _dependency_generations(view: View, service: Service) -> dict[str, tuple[int, int]]:

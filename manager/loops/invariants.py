@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from common.model import Node, Service, Task, TaskState, VolumeHome
+from common.model import Node, Service, Task, TaskState, VolumePlacement
 from manager.scheduling.allocator.addresses import address_to_int
 from manager.scheduling.allocator.services import all_published_ports
 from manager.scheduling.scheduler.usage import holds_resources, port_keys, task_reservation
@@ -28,12 +28,12 @@ def check_invariants(view: View) -> list[str]:
 def check_transition(change: ObjectChange) -> list[str]:
     """Return the violations in one change: a task never regresses or changes nodes, and a new primary requires a higher epoch."""
     before, after = change.before, change.after
-    if isinstance(before, VolumeHome) and isinstance(after, VolumeHome):
-        valid = after.number > before.number or (after.number, after.node_id) == (before.number, before.node_id)
+    if isinstance(before, VolumePlacement) and isinstance(after, VolumePlacement):
+        valid = after.epoch > before.epoch or (after.epoch, after.primary) == (before.epoch, before.primary)
         return (
             []
             if valid
-            else [f"volume {after.spec.name} changed its primary or epoch without advancing the epoch ({after.number})"]
+            else [f"volume {after.spec.name} changed its primary or epoch without advancing the epoch ({after.epoch})"]
         )
     if not isinstance(before, Task) or not isinstance(after, Task):
         return []
@@ -73,7 +73,7 @@ def _check_addresses(view: View) -> Iterator[str]:
 
 
 def _check_ingress_ports(view: View) -> Iterator[str]:
-    ports = [port for _, port in all_published_ports(view, but="") if port.publish_mode == "ingress"]
+    ports = [port for _, port in all_published_ports(view, exclude="") if port.publish_mode == "ingress"]
     yield from _check_unique("ingress port", port_keys(ports))
 
 

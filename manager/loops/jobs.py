@@ -54,7 +54,10 @@ class JobLoop(TaskCreatingLoop):
     def _reconcile_job(self, view: View, service: Service) -> Iterator[Change]:
         if service.pending_delete:
             return
-        recorded, active = {run.number for run in list_runs(service)}, {run.number: run for run in active_runs(service)}
+        recorded, active = (
+            {run.iteration for run in list_runs(service)},
+            {run.iteration: run for run in active_runs(service)},
+        )
         run_tasks: dict[int, list[Task]] = {number: [] for number in active}
         drained = True  # False while a task of a finished run is still stopping
         for task in view.find(Task, "service", service.id):

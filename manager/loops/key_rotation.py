@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from common.model import (
     BackupTarget,
     Cluster,
+    ClusterCredentials,
     Node,
     Receiver,
-    RegistryAccount,
     Secret,
     Service,
     Stack,
@@ -94,10 +94,10 @@ def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
         sealed_key, order = (vault.reseal(certificate.id, item, key) for item in current)
         if (sealed_key, order) != current:
             yield Put(replace(certificate, sealed_key=sealed_key, order=order))
-    objects: list[Receiver | BackupTarget | RegistryAccount] = [
+    objects: list[Receiver | BackupTarget | ClusterCredentials] = [
         *view.all(Receiver),
         *view.all(BackupTarget),
-        *view.all(RegistryAccount),
+        *view.all(ClusterCredentials),
     ]
     for item in objects:
         if (sealed := vault.reseal(item.id, item.sealed, key)) != item.sealed:
@@ -107,14 +107,18 @@ def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
         if tokens != user.tokens:
             yield Put(replace(user, tokens=tokens))
     for stack in view.all(Stack):
-        accounts = vault.reseal(pull_credentials.credentials_seal_id(stack.id), stack.accounts, key)
-        if (updated := replace(revision_contents.reseal_stack_contents(stack, vault, key), accounts=accounts)) != stack:
+        accounts = vault.reseal(pull_credentials.credentials_seal_id(stack.id), stack.credentials, key)
+        if (
+            updated := replace(revision_contents.reseal_stack_contents(stack, vault, key), credentials=accounts)
+        ) != stack:
             yield Put(updated)
     for service in view.all(Service):
         seal_id = pull_credentials.credentials_seal_id(service.id)
-        account, previous = (vault.reseal(seal_id, item, key) for item in (service.account, service.previous_account))
-        if (account, previous) != (service.account, service.previous_account):
-            yield Put(replace(service, account=account, previous_account=previous))
+        account, previous = (
+            vault.reseal(seal_id, item, key) for item in (service.credentials, service.previous_credentials)
+        )
+        if (account, previous) != (service.credentials, service.previous_credentials):
+            yield Put(replace(service, credentials=account, previous_credentials=previous))
 
 
 def _reencrypt_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:

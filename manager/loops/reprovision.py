@@ -11,17 +11,17 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from common.model import Node, VolumeHome
+from common.model import Node, VolumePlacement
 from manager.state.volumes import has_replica, is_node_ready
 from manager.store.base import View
 
 
 def release_if_lost(
-    view: View, placement: VolumeHome, heartbeat_age: Callable[[str], float]
-) -> tuple[VolumeHome, float]:
+    view: View, placement: VolumePlacement, heartbeat_age: Callable[[str], float]
+) -> tuple[VolumePlacement, float]:
     """Return the placement with `released` updated, and the seconds until a release is due (0 if none is pending)."""
-    is_lost = view.get(Node, placement.node_id) is not None and not is_node_ready(view, placement.node_id)
-    if not is_lost or not placement.spec.anew or has_replica(view, placement):
+    is_lost = view.get(Node, placement.primary) is not None and not is_node_ready(view, placement.primary)
+    if not is_lost or not placement.spec.reprovision or has_replica(view, placement):
         return replace(placement, released=False), 0
-    remaining = 0 if placement.released else placement.spec.after / 10**9 - heartbeat_age(placement.node_id)
+    remaining = 0 if placement.released else placement.spec.failover_after / 10**9 - heartbeat_age(placement.primary)
     return replace(placement, released=remaining <= 0), max(remaining, 0)

@@ -110,14 +110,14 @@ def _successor_version(service: Service, task: Task) -> Version | None:
     """
     if is_job(service) or task.spec_version == service.spec_version:
         return None
-    if service.trial:
+    if service.canary_state:
         return stable_version(service)
     return task.spec_version if awaits_dependencies(service) else None
 
 
 def _active_run(service: Service, task: Task) -> JobRun | None:
     number = task.job_iteration.index if task.job_iteration else None
-    return next((run for run in active_runs(service) if run.number == number), None)
+    return next((run for run in active_runs(service) if run.iteration == number), None)
 
 
 def _inherit_restart_history(service: Service, task: Task, successor: Task) -> Task:
@@ -128,7 +128,9 @@ def _inherit_restart_history(service: Service, task: Task, successor: Task) -> T
     restarts = (*counted_restarts(service, task), restart_timestamp(service, task)) if limited else ()
     unprepared = is_held(task) or task.status.state == TaskState.REJECTED
     desired = TaskState.PENDING if unprepared else successor.desired_state
-    return replace(successor, restarts=restarts, tries=next_restart_count(service, task), desired_state=desired)
+    return replace(
+        successor, restarts=restarts, consecutive_restarts=next_restart_count(service, task), desired_state=desired
+    )
 
 
 def _is_new_unheld_task(change: ObjectChange) -> bool:
@@ -156,8 +158,8 @@ def _start_when_due(view: View, service: Service, tasks: list[Task], task: Task)
     predecessors = [other for other in tasks if not should_run(other) and other.created_at <= task.created_at]
     if not all(is_task_stopped(view, other) for other in predecessors):
         return
-    if not task.tries and predecessors and _exited_unprompted(predecessors[-1], task):
-        task = replace(task, tries=1)  # created by an older release that did not count restarts
+    if not task.consecutive_restarts and predecessors and _exited_unprompted(predecessors[-1], task):
+        task = replace(task, consecutive_restarts=1)  # created by an older release that did not count restarts
     if at := restart_due_at(service, task, view.now):
         yield Requeue(f"slot:{slot_key(task)}", at)
     else:

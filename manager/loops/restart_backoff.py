@@ -32,7 +32,7 @@ def pending_deadline(since: datetime, delay: timedelta, now: datetime) -> dateti
 
 def restart_due_at(service: Service, task: Task, now: datetime) -> datetime | None:
     """Return when the restart delay of a held task expires, or None if it has expired."""
-    return pending_deadline(task.created_at, delay_before_restart(service, task.tries), now)
+    return pending_deadline(task.created_at, delay_before_restart(service, task.consecutive_restarts), now)
 
 
 def delay_before_restart(service: Service, tries: int) -> timedelta:
@@ -46,4 +46,4 @@ def delay_before_restart(service: Service, tries: int) -> timedelta:
 def next_restart_count(service: Service, task: Task) -> int:
     """Return `tries` for the successor of a task that exited without being stopped."""
     was_stable = task.status.state is TaskState.COMPLETE or task_uptime(service, task) >= STABLE_UPTIME
-    return 1 if was_stable else task.tries + 1
+    return 1 if was_stable else task.consecutive_restarts + 1

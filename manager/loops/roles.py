@@ -33,11 +33,11 @@ class RoleChangeLoop:
         node = view.get(Node, key)
         if node is None or not _role_changed(node):
             return []
-        if not node.manages:
-            return [Put(replace(node, manages=True))]
+        if not node.was_manager:
+            return [Put(replace(node, was_manager=True))]
         rotations = [Put(removal.rotate_grant_salt(cluster)) for cluster in view.all(Cluster)]
-        return [Put(replace(node, manages=False, demoted_at=view.now)), *rotations]
+        return [Put(replace(node, was_manager=False, demoted_at=view.now)), *rotations]
 
 
 def _role_changed(node: Node) -> bool:
-    return (removal.effective_role(node) == "manager") != node.manages
+    return (removal.effective_role(node) == "manager") != node.was_manager

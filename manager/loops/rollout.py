@@ -48,7 +48,7 @@ class SlotProgress(msgspec.Struct, frozen=True):
     new: list[Task]
     recent: list[Task]
     failures: list[Task]
-    homeless_since: datetime | None = None
+    unschedulable_since: datetime | None = None
 
     @property
     def is_assigned(self) -> bool:
@@ -67,7 +67,7 @@ class SlotProgress(msgspec.Struct, frozen=True):
     @property
     def failure_count(self) -> int:
         """The number of consecutive failures of new tasks."""
-        return self.failures[-1].tries + 1 if self.failures else 0
+        return self.failures[-1].consecutive_restarts + 1 if self.failures else 0
 
     @property
     def settled_at(self) -> datetime | None:
@@ -88,7 +88,7 @@ class Rollout:
         self._service = service
         status = service.update_status
         self._started_at = status.started_at if status and status.started_at else EPOCH
-        self._canary_state, self._canary = service.trial, service.spec.canary or Canary()
+        self._canary_state, self._canary = service.canary_state, service.spec.canary or Canary()
         tasks = view.find(Task, "service", service.id)
         self._last_stopped_at = _last_stop_time(view, tasks)
         slots = [
@@ -123,7 +123,7 @@ class Rollout:
         assert self._canary_state is not None
         newest = max((task.spec_version.index for task in slot.old), default=0)
         done = any(map(self._is_done, slot.recent[-1:]))
-        return bool(slot.new) or slot.has_failed or done or newest > self._canary_state.before
+        return bool(slot.new) or slot.has_failed or done or newest > self._canary_state.previous_spec_version
 
     @property
     def in_progress_slots(self) -> list[SlotProgress]:
@@ -161,14 +161,14 @@ class Rollout:
         return min(filter(None, map(self._scheduling_deadline, self.slots)), default=None)
 
     def _is_unschedulable(self, slot: SlotProgress) -> bool:
-        return slot.homeless_since is not None and self._scheduling_deadline(slot) is None
+        return slot.unschedulable_since is not None and self._scheduling_deadline(slot) is None
 
     def _scheduling_deadline(self, slot: SlotProgress) -> datetime | None:
         """Return when the slot will be considered unschedulable, or None if it already is or is not waiting for a node."""
         timeout = (
             max(UNSCHEDULABLE_TIMEOUT, timedelta_from_ns(self.config.monitor)) if slot.old else UNSCHEDULABLE_TIMEOUT
         )
-        return pending_deadline(slot.homeless_since, timeout, self._view.now) if slot.homeless_since else None
+        return pending_deadline(slot.unschedulable_since, timeout, self._view.now) if slot.unschedulable_since else None
 
     @property
     def newly_healthy_tasks(self) -> list[Task]:
@@ -267,7 +267,7 @@ class Rollout:
             return False
         later = (other for other in recent if other.created_at > task.created_at)
         successor = min(later, key=lambda other: other.created_at, default=None)
-        return successor is not None and not successor.tries
+        return successor is not None and not successor.consecutive_restarts
 
     def _has_task_failed(self, task: Task) -> bool:
         """Return whether the task exited or became unhealthy before it settled, within the monitor period, or during the canary phase."""

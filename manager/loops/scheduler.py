@@ -14,7 +14,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from common.model import Node, Service, Task, TaskSpec, TaskState, VolumeHome
+from common.model import Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.service import Reservation
 from manager.loops.base import Requeue
@@ -52,7 +52,7 @@ class Scheduler:
 
     name = "scheduler"
     serial = True
-    kinds = (Node, Task, VolumeHome)
+    kinds = (Node, Task, VolumePlacement)
 
     def __init__(self, usage: NodeLoadCache | None = None) -> None:
         self._usage = usage or NodeLoadCache()
@@ -65,7 +65,7 @@ class Scheduler:
         if isinstance(change.object, Node):
             self._usage.invalidate(change.object.id)
             return ("pending",) if _node_changed(change) else ()
-        if isinstance(change.object, VolumeHome):
+        if isinstance(change.object, VolumePlacement):
             return ("pending",) if self._pending and _placement_changed(change) else ()
         if not isinstance(change.object, Task):
             return ()
@@ -134,7 +134,7 @@ def _schedule_group(
     failures: RecentFailures,
     primaries: dict[str, str],
     can_record: Callable[[], bool],
-) -> Iterator[Task | VolumeHome | Requeue]:
+) -> Iterator[Task | VolumePlacement | Requeue]:
     """Schedule a group of identical tasks, and yield each one that gets a node or a new error.
 
     Free resources change constantly, so an error that differs only in those amounts is rewritten at most once per
@@ -242,6 +242,6 @@ def _node_changed(change: ObjectChange) -> bool:
 def _placement_changed(change: ObjectChange) -> bool:
     """Return whether the change may affect where tasks that use the volume can run."""
     before, after = change.before, change.after
-    if not isinstance(before, VolumeHome) or not isinstance(after, VolumeHome):
+    if not isinstance(before, VolumePlacement) or not isinstance(after, VolumePlacement):
         return before is not None
-    return (before.node_id, before.closed, before.released) != (after.node_id, after.closed, after.released)
+    return (before.primary, before.closed, before.released) != (after.primary, after.closed, after.released)

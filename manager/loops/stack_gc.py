@@ -64,7 +64,7 @@ class StackGarbageCollector:
 
 
 def _relevant_node_fields(node: Node) -> object:
-    return node.guests, node.description.removed_volumes
+    return node.attached_containers, node.description.removed_volumes
 
 
 def _is_removal_finished(view: View, volume: Volume) -> bool:

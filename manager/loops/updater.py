@@ -94,9 +94,9 @@ class Updater(TaskCreatingLoop):
         ]:
             yield from map(shut_down_task, slot.old)
         yield from self._start_next_batch(view, service, rollout)
-        if rollout.is_complete and not (service.trial and rollout.slots):
+        if rollout.is_complete and not (service.canary_state and rollout.slots):
             yield _complete_or_wait(view, service, rollout)
-        elif service.trial:
+        elif service.canary_state:
             yield from advance_canary(view, service, rollout)
 
     def _start_next_batch(self, view: View, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
@@ -131,7 +131,7 @@ class Updater(TaskCreatingLoop):
         if node_id and is_on_lost_node(view, slot.old[0]):
             return  # the node gets a new task when it returns
         task = new_task(service, self._new_id(), slot=slot.number, node_id=node_id, ready=not start_first)
-        yield Put(replace(task, tries=slot.failure_count))
+        yield Put(replace(task, consecutive_restarts=slot.failure_count))
 
 
 def _slots_due_for_update(view: View, rollout: Rollout, delay: timedelta) -> tuple[list[SlotProgress], list[datetime]]:
@@ -200,13 +200,13 @@ def _apply_failure_action(view: View, service: Service, config: UpdateConfig, ta
             started_at=view.now,
             message=format_update_failure("update rolled back", task.id, error),
         )
-        reverted = replace(apply_service_spec(service, spec), account=service.previous_account)
+        reverted = replace(apply_service_spec(service, spec), credentials=service.previous_credentials)
         return Put(
             replace(
                 reverted,
-                cleared=current_generation(reverted),
+                unblocked_generation=current_generation(reverted),
                 previous_spec=None,
-                previous_account=b"",
+                previous_credentials=b"",
                 update_status=status,
             )
         )

@@ -12,7 +12,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from common.model import EPOCH, Node, Service, Task, Version, Volume, VolumeHome, VolumeState
+from common.model import EPOCH, Node, Service, Task, Version, Volume, VolumePlacement, VolumeState
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from manager.loops import volume_moves
 from manager.loops.base import Requeue
@@ -43,7 +43,7 @@ from manager.store.base import Change, Delete, ObjectChange, Put, View
 from manager.validation.version_skew import find_outdated_manager
 
 UPGRADE_POLL_INTERVAL = timedelta(minutes=1)  # while some manager is too old to support placements
-_STATE_WITH_DATA = VolumeState(number=1)
+_STATE_WITH_DATA = VolumeState(epoch=1)
 REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on requeue
 
 
@@ -55,7 +55,7 @@ class VolumePlacementLoop:
 
     name = "homes"
     serial = True
-    kinds = (Service, Node, VolumeHome, Volume)
+    kinds = (Service, Node, VolumePlacement, Volume)
 
     def __init__(self, silence: Callable[[str], float] = lambda node_id: 0.0) -> None:
         self._heartbeat_age = silence
@@ -72,7 +72,7 @@ class VolumePlacementLoop:
                 return () if same or after is None else (f"service:{id}",)
             case Node(id=id):
                 return () if _relevant_node_fields(before) == _relevant_node_fields(after) else (f"node:{id}",)
-            case VolumeHome(id=id):
+            case VolumePlacement(id=id):
                 return (
                     ()
                     if after is None or _relevant_placement_fields(before) == _relevant_placement_fields(after)
@@ -84,7 +84,7 @@ class VolumePlacementLoop:
 
     def start(self, view: View) -> Iterable[str]:
         services = (f"service:{service.id}" for service in view.all(Service))
-        return (*services, *(f"home:{placement.id}" for placement in view.all(VolumeHome)))
+        return (*services, *(f"home:{placement.id}" for placement in view.all(VolumePlacement)))
 
     def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
@@ -110,20 +110,20 @@ class VolumePlacementLoop:
                 group = colocated_volumes(view, placement)
                 done |= {member.id for member in group}
                 target_id = volume_moves.choose_move_target(view, group)
-                targets = {member.moving for member in group if member.moving}
+                targets = {member.move_target for member in group if member.move_target}
                 blockers = {target: volume_moves.find_blockers(view, group, target) for target in targets}
-                replicas = Counter(node_id for member in group for node_id in member.copies)
+                replicas = Counter(node_id for member in group for node_id in member.replicas)
                 for member in group:
-                    preferred = replicas - Counter(member.copies)
+                    preferred = replicas - Counter(member.replicas)
                     yield from self._reconcile_volume(
-                        view, member, blockers.get(member.moving, ()), target_id, preferred
+                        view, member, blockers.get(member.move_target, ()), target_id, preferred
                     )
 
     def _reconcile_volume(
         self,
         view: View,
-        placement: VolumeHome,
-        blockers: Sequence[VolumeHome],
+        placement: VolumePlacement,
+        blockers: Sequence[VolumePlacement],
         target_id: str,
         preferred: Container[str],
     ) -> Iterator[Change | Requeue]:
@@ -131,7 +131,7 @@ class VolumePlacementLoop:
         if removal := _removal_step(view, placement):
             yield removal
             return
-        if placement.leaving:
+        if placement.pending_removal:
             return
         states = {id: state for id, state in placement.states.items() if view.get(Node, id)}
         updated = replace(
@@ -144,12 +144,12 @@ class VolumePlacementLoop:
             else volume_moves.advance_move(view, updated, blockers, target_id)
         )
         updated, remaining = release_if_lost(
-            view, replace(updated, copies=select_replica_nodes(view, updated, preferred)), self._heartbeat_age
+            view, replace(updated, replicas=select_replica_nodes(view, updated, preferred)), self._heartbeat_age
         )
         delay = delay or (remaining + REQUEUE_MARGIN if remaining else 0)
         if updated != placement:
             yield Put(updated)
-        if successor and (node := view.get(Node, placement.node_id)):
+        if successor and (node := view.get(Node, placement.primary)):
             yield Put(node)  # version check: the commit fails if the node has come back
         yield from map(shut_down_task, _tasks_to_stop(view, updated))
         checks = (
@@ -160,17 +160,17 @@ class VolumePlacementLoop:
         if future := [at for at in checks if at and at > view.now]:
             yield Requeue(f"home:{placement.id}", min(future))
 
-    def _failover_target(self, view: View, placement: VolumeHome) -> tuple[str, float]:
+    def _failover_target(self, view: View, placement: VolumePlacement) -> tuple[str, float]:
         """Return (ID of the node to promote now, 0), or ("", seconds until a failover may be due), or ("", 0) if none is pending."""
-        if is_node_ready(view, placement.node_id):
+        if is_node_ready(view, placement.primary):
             # the node reports no data: its disk was replaced or wiped
-            lost = placement.states.get(placement.node_id, _STATE_WITH_DATA).number == 0
+            lost = placement.states.get(placement.primary, _STATE_WITH_DATA).epoch == 0
             return next(
                 (node.id for node in failover_candidates(view, placement) if lost and is_node_ready(view, node.id)), ""
             ), 0
-        timeout = placement.spec.after / 10**9
+        timeout = placement.spec.failover_after / 10**9
         for node in failover_candidates(view, placement):
-            waits_for = (placement.node_id,) if is_node_ready(view, node.id) else (placement.node_id, node.id)
+            waits_for = (placement.primary,) if is_node_ready(view, node.id) else (placement.primary, node.id)
             if (remaining := max(timeout - self._heartbeat_age(id) for id in waits_for)) > 0:
                 return "", remaining + REQUEUE_MARGIN
             if is_node_ready(view, node.id):
@@ -182,33 +182,33 @@ def _relevant_node_fields(node: object) -> object:
     if not isinstance(node, Node):
         return None
     description = node.description
-    return node.status.state, node.spec, description.task_fields, description.engine.labels, description.room
+    return node.status.state, node.spec, description.features, description.engine.labels, description.free_space
 
 
 def _relevant_placement_fields(placement: object) -> object:
     """Return a value for change detection. Replica freshness changes constantly, so it is included only during a move."""
-    if not isinstance(placement, VolumeHome):
+    if not isinstance(placement, VolumePlacement):
         return None
-    if placement.moving:
+    if placement.move_target:
         return placement
-    states = {id: (state.number, state.taken == EPOCH, state.trouble) for id, state in placement.states.items()}
+    states = {id: (state.epoch, state.taken_at == EPOCH, state.error) for id, state in placement.states.items()}
     return replace(placement, states={}, version=Version(), updated_at=EPOCH), states
 
 
-def _placements_for_key(view: View, kind: str, id: str) -> Iterable[VolumeHome]:
+def _placements_for_key(view: View, kind: str, id: str) -> Iterable[VolumePlacement]:
     match kind:
         case "home":
-            placement = view.get(VolumeHome, id)
+            placement = view.get(VolumePlacement, id)
             return (placement,) if placement else ()
         case "volume":
-            return view.find(VolumeHome, "name", id)
+            return view.find(VolumePlacement, "name", id)
         case "service":
             service = view.get(Service, id)
             names = sorted(mounted_volume_names(view, service) if service else ())
             return [p for name in names if (p := find_placement(view, name))]
-    placements = {p.id: p for p in view.find(VolumeHome, "node", id)}
+    placements = {p.id: p for p in view.find(VolumePlacement, "node", id)}
     if can_host_volumes(view.get(Node, id)):
-        placements |= {p.id: p for p in view.find(VolumeHome, "short", "true")}
+        placements |= {p.id: p for p in view.find(VolumePlacement, "short", "true")}
     return [*placements.values()]
 
 
@@ -218,7 +218,7 @@ def _backfill_placements(view: View, service_id: str) -> Iterator[Change | Reque
     if service is None or all(find_placement(view, name) for name in mounted_volume_names(view, service)):
         return
     tasks = [task for task in view.find(Task, "service", service_id) if task.node_id and should_run(task)]
-    created: dict[str, VolumeHome] = {}
+    created: dict[str, VolumePlacement] = {}
     for task in tasks:
         spec = task_spec(view, task)
         for name in pinned_volume_names(view, service, task, spec) if spec else ():
@@ -233,50 +233,54 @@ def _backfill_placements(view: View, service_id: str) -> Iterator[Change | Reque
         yield from map(Put, created.values())
 
 
-def _fail_over(placement: VolumeHome, node_id: str) -> VolumeHome:
+def _fail_over(placement: VolumePlacement, node_id: str) -> VolumePlacement:
     """Promote a node. The old primary gets an entry in `states` even if it never reported one, so that it is notified."""
-    states = {placement.node_id: VolumeState(number=placement.number), **placement.states}
+    states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
     return volume_moves.promote_replica(replace(placement, states=states), node_id)
 
 
-def _removal_step(view: View, placement: VolumeHome) -> Change | None:
+def _removal_step(view: View, placement: VolumePlacement) -> Change | None:
     """Return the next step in removing a volume from all nodes, if any.
 
     Replicas are dropped, and the placement is deleted once no node has data. The removal is canceled if a service uses the volume
     again.
     """
     if next(pinned_volume_users(view, placement.spec.name), None):
-        return Put(replace(placement, leaving=False, number=placement.number + 1)) if placement.leaving else None
+        return (
+            Put(replace(placement, pending_removal=False, epoch=placement.epoch + 1))
+            if placement.pending_removal
+            else None
+        )
     if any(
         volume.spec.name == placement.spec.name for volume in view.find(Volume, "name", placement.spec.name.lower())
     ):
-        removing = replace(placement, leaving=True, copies=[], moving="", closed=False)
+        removing = replace(placement, pending_removal=True, replicas=[], move_target="", closed=False)
         return Put(removing) if removing != placement else None
-    return Delete(placement) if placement.leaving and not has_replica(view, placement) else None
+    return Delete(placement) if placement.pending_removal and not has_replica(view, placement) else None
 
 
-def _tasks_to_stop(view: View, placement: VolumeHome) -> Iterator[Task]:
+def _tasks_to_stop(view: View, placement: VolumePlacement) -> Iterator[Task]:
     """Yield the tasks that must stop using the volume.
 
     These run on the primary during a cutover, on a former primary, or on a drained primary that the volume is not moving away
     from.
     """
-    node, name = view.get(Node, placement.node_id), placement.spec.name
+    node, name = view.get(Node, placement.primary), placement.spec.name
     if placement.closed:
         yield from (
             task
-            for task in view.find(Task, "node", placement.node_id)
+            for task in view.find(Task, "node", placement.primary)
             if should_run(task) and task_mounts_volume(view, task, name)
         )
         return
-    is_stuck = node is not None and node.spec.availability == "drain" and not placement.moving
-    if placement.number == 1 and not is_stuck:
+    is_stuck = node is not None and node.spec.availability == "drain" and not placement.move_target
+    if placement.epoch == 1 and not is_stuck:
         return
     for service, _ in pinned_volume_users(view, name):
         for task in view.find(Task, "service", service.id):
-            is_former = task.node_id != placement.node_id and task.node_id in placement.states
+            is_former = task.node_id != placement.primary and task.node_id in placement.states
             must_stop = (
-                is_stuck and task.node_id == placement.node_id and find_unhealthy_peer(view, service, task.slot) is None
+                is_stuck and task.node_id == placement.primary and find_unhealthy_peer(view, service, task.slot) is None
             )
             if should_run(task) and (is_former or must_stop) and task_mounts_volume(view, task, name):
                 yield task

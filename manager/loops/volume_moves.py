@@ -18,7 +18,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from common.model import Node, Service, Task, VolumeHome
+from common.model import Node, Service, Task, VolumePlacement
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from manager.scheduling.scheduler.replicas import (
     can_host_volumes,
@@ -39,24 +39,26 @@ DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service
 MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an aborted automatic move is retried
 
 
-def choose_move_target(view: View, group: Sequence[VolumeHome]) -> str:
+def choose_move_target(view: View, group: Sequence[VolumePlacement]) -> str:
     """Return the ID of the node to which a group of colocated volumes should move, or "" if they stay."""
     if any(_is_backing_off(view, p) for p in group):
         return ""
-    if target_id := next((p.moving for p in group if p.moving), ""):
+    if target_id := next((p.move_target for p in group if p.move_target), ""):
         return target_id
     movable = [p for p in group if _is_primary_available(view, p)]
-    is_split = len({p.node_id for p in movable if is_primary_available(view, p)}) > 1
+    is_split = len({p.primary for p in movable if is_primary_available(view, p)}) > 1
     return select_next_primary(view, movable) if is_split or any(must_evacuate(view, p) for p in movable) else ""
 
 
-def find_blockers(view: View, group: Sequence[VolumeHome], target_id: str) -> list[VolumeHome]:
+def find_blockers(view: View, group: Sequence[VolumePlacement], target_id: str) -> list[VolumePlacement]:
     """Return volumes that keep a move to this node from advancing, at most one for each reason.
 
     The result is the same for all colocated volumes, so `advance_move` does not have to scan the group for each of them.
     """
     movers = [
-        p for p in group if p.moving in ("", target_id) and p.node_id != target_id and is_primary_available(view, p)
+        p
+        for p in group
+        if p.move_target in ("", target_id) and p.primary != target_id and is_primary_available(view, p)
     ]
     reasons = (
         (p for p in movers if p.closed and not _is_handed_over(p)),
@@ -66,21 +68,23 @@ def find_blockers(view: View, group: Sequence[VolumeHome], target_id: str) -> li
     return [p for blocked in reasons for p in islice(blocked, 1)]
 
 
-def advance_move(view: View, placement: VolumeHome, blockers: Sequence[VolumeHome], target_id: str) -> VolumeHome:
+def advance_move(
+    view: View, placement: VolumePlacement, blockers: Sequence[VolumePlacement], target_id: str
+) -> VolumePlacement:
     """Return the placement after the next step of its move, if one is due. `target_id` is the result of `choose_move_target`."""
-    if not placement.moving:
+    if not placement.move_target:
         starts = (
-            target_id not in ("", placement.node_id)
+            target_id not in ("", placement.primary)
             and _is_primary_available(view, placement)
             and (is_primary_available(view, placement) or must_evacuate(view, placement))
         )
-        return replace(placement, moving=target_id, since=view.now, note="") if starts else placement
+        return replace(placement, move_target=target_id, since=view.now, abort_reason="") if starts else placement
     group = [placement, *blockers]
-    target = view.get(Node, placement.moving)
+    target = view.get(Node, placement.move_target)
     if target is None or target.spec.availability != "active":
         return abort_move(view, placement, "the node no longer accepts tasks")
     if placement.closed and all(_is_handed_over(p) for p in group if p.closed):
-        return promote_replica(placement, placement.moving)
+        return promote_replica(placement, placement.move_target)
     if not can_host_volumes(target):  # it may come back
         return replace(placement, closed=False, since=view.now) if placement.closed else placement
     if placement.closed and view.now >= placement.since + CUTOVER_TIMEOUT:
@@ -88,48 +92,58 @@ def advance_move(view: View, placement: VolumeHome, blockers: Sequence[VolumeHom
     if held_back := next((p for p in group if _is_backing_off(view, p)), None):
         return abort_move(view, placement, f"colocated volume {held_back.spec.name} could not be moved")
     if not placement.closed and all(_can_cut_over(view, p) for p in group):
-        return replace(placement, closed=True, closing=placement.closing + 1, since=view.now)
+        return replace(placement, closed=True, close_count=placement.close_count + 1, since=view.now)
     return placement
 
 
-def request_move(view: View, placement: VolumeHome, node_id: str) -> VolumeHome:
+def request_move(view: View, placement: VolumePlacement, node_id: str) -> VolumePlacement:
     """Start a user-requested move, replacing any move in progress. Requesting the current primary cancels the move."""
     return replace(
-        placement, moving=node_id if node_id != placement.node_id else "", closed=False, since=view.now, note=""
+        placement,
+        move_target=node_id if node_id != placement.primary else "",
+        closed=False,
+        since=view.now,
+        abort_reason="",
     )
 
 
-def promote_replica(placement: VolumeHome, node_id: str) -> VolumeHome:
+def promote_replica(placement: VolumePlacement, node_id: str) -> VolumePlacement:
     """Return the placement with `node_id` as its primary, in a new epoch."""
-    replicas = [id for id in placement.copies if id != node_id]
+    replicas = [id for id in placement.replicas if id != node_id]
     return replace(
-        placement, node_id=node_id, number=placement.number + 1, copies=replicas, moving="", closed=False, note=""
+        placement,
+        primary=node_id,
+        epoch=placement.epoch + 1,
+        replicas=replicas,
+        move_target="",
+        closed=False,
+        abort_reason="",
     )
 
 
-def abort_move(view: View, placement: VolumeHome, reason: str) -> VolumeHome:
-    node = view.get(Node, placement.moving)
+def abort_move(view: View, placement: VolumePlacement, reason: str) -> VolumePlacement:
+    node = view.get(Node, placement.move_target)
     note = f"the move to {f'node {node_name(node)}' if node else 'a removed node'} was aborted: {reason}"
-    return replace(placement, moving="", closed=False, since=view.now, note=note)
+    return replace(placement, move_target="", closed=False, since=view.now, abort_reason=note)
 
 
-def next_move_check(view: View, placement: VolumeHome) -> datetime | None:
+def next_move_check(view: View, placement: VolumePlacement) -> datetime | None:
     """Return when the move must be reconciled again even if nothing changes."""
     if (
-        placement.moving
+        placement.move_target
         and not placement.closed
-        and has_current_replica(placement, placement.moving)
+        and has_current_replica(placement, placement.move_target)
         and is_disruption_blocked(view, placement)
     ):
         return view.now + DISRUPTION_POLL_INTERVAL
-    if placement.moving:
+    if placement.move_target:
         return placement.since + (CUTOVER_TIMEOUT if placement.closed else CATCH_UP_TIMEOUT)
-    return placement.since + MOVE_RETRY_DELAY if placement.note else None
+    return placement.since + MOVE_RETRY_DELAY if placement.abort_reason else None
 
 
-def must_evacuate(view: View, placement: VolumeHome) -> bool:
+def must_evacuate(view: View, placement: VolumePlacement) -> bool:
     """Return whether the volume's services cannot run on its primary, and that node is able to hand the volume over."""
-    node = view.get(Node, placement.node_id)
+    node = view.get(Node, placement.primary)
     if (
         node is None
         or not _is_primary_available(view, placement)
@@ -143,35 +157,39 @@ def must_evacuate(view: View, placement: VolumeHome) -> bool:
     return is_idle or node.spec.availability == "drain" or not satisfies_constraints(view, placement, node)
 
 
-def _is_primary_available(view: View, placement: VolumeHome) -> bool:
+def _is_primary_available(view: View, placement: VolumePlacement) -> bool:
     """Return whether the primary is ready and its release supports moving volumes."""
-    node = view.get(Node, placement.node_id)
-    return node is not None and node.status.state == "ready" and VOLUME_PLACEMENTS in node.description.task_fields
+    node = view.get(Node, placement.primary)
+    return node is not None and node.status.state == "ready" and VOLUME_PLACEMENTS in node.description.features
 
 
-def _is_backing_off(view: View, placement: VolumeHome) -> bool:
+def _is_backing_off(view: View, placement: VolumePlacement) -> bool:
     """Return whether a move of this volume was aborted recently."""
-    return bool(placement.note) and not placement.moving and view.now < placement.since + MOVE_RETRY_DELAY
+    return bool(placement.abort_reason) and not placement.move_target and view.now < placement.since + MOVE_RETRY_DELAY
 
 
-def _can_cut_over(view: View, placement: VolumeHome) -> bool:
+def _can_cut_over(view: View, placement: VolumePlacement) -> bool:
     return placement.closed or (
-        has_current_replica(placement, placement.moving)
+        has_current_replica(placement, placement.move_target)
         and _is_cutover_due(view, placement)
         and not is_disruption_blocked(view, placement)
     )
 
 
-def _is_handed_over(placement: VolumeHome) -> bool:
-    state = placement.states.get(placement.node_id)
-    return state is not None and state.handed == placement.closing and has_current_replica(placement, placement.moving)
+def _is_handed_over(placement: VolumePlacement) -> bool:
+    state = placement.states.get(placement.primary)
+    return (
+        state is not None
+        and state.handoff_count == placement.close_count
+        and has_current_replica(placement, placement.move_target)
+    )
 
 
-def is_disruption_blocked(view: View, placement: VolumeHome) -> bool:
+def is_disruption_blocked(view: View, placement: VolumePlacement) -> bool:
     """Return whether the volume's tasks must keep running because other tasks of their one-by-one service are not up."""
     tasks = [
         task
-        for task in view.find(Task, "node", placement.node_id)
+        for task in view.find(Task, "node", placement.primary)
         if should_run(task) and task_mounts_volume(view, task, placement.spec.name)
     ]
     services = ((view.get(Service, task.service_id), task.slot) for task in tasks)
@@ -180,13 +198,13 @@ def is_disruption_blocked(view: View, placement: VolumeHome) -> bool:
     )
 
 
-def _is_cutover_due(view: View, placement: VolumeHome) -> bool:
+def _is_cutover_due(view: View, placement: VolumePlacement) -> bool:
     return (
-        abs(view.now - placement.states[placement.moving].taken) < MAX_REPLICA_AGE
+        abs(view.now - placement.states[placement.move_target].taken_at) < MAX_REPLICA_AGE
         or view.now >= placement.since + CATCH_UP_TIMEOUT
     )
 
 
-def _replication_error(placement: VolumeHome) -> str:
-    states = (placement.states.get(id) for id in (placement.moving, placement.node_id))
-    return next((state.trouble for state in states if state and state.trouble), "")
+def _replication_error(placement: VolumePlacement) -> str:
+    states = (placement.states.get(id) for id in (placement.move_target, placement.primary))
+    return next((state.error for state in states if state and state.error), "")

@@ -41,18 +41,18 @@ def mount_blob(view: View, request: MountBlob) -> tuple[Sequence[Change], Blob |
 
 def put_manifest(view: View, request: PutManifest) -> tuple[Sequence[Change], MissingDigests]:
     missing = [*_missing_references(view, request)]
-    if missing and not request.lacking:
+    if missing and not request.allow_missing:
         return [], MissingDigests(digests=missing)
     manifest, repository = request.manifest, request.repository
     changes: list[Change] = []
-    for blob in request.blobs if request.lacking else ():
+    for blob in request.blobs if request.allow_missing else ():
         changes += [*_link_blob(view, repository, blob), *_ensure_content_record(view, blob)]
     changes += record_holder(view, request.node_id, [Blob(digest=manifest.content_digest, size=manifest.size)])
     changes += _put_manifest(view, request)
     for name in request.tags:
         id = tag_id(repository, name)
         tag = view.get(RegistryTag, id) or RegistryTag(id=id, repository=repository, tag=name, digest="")
-        changes.append(Put(replace(tag, digest=manifest.digest, node="" if request.lacking else request.node_id)))
+        changes.append(Put(replace(tag, digest=manifest.digest, node="" if request.allow_missing else request.node_id)))
     return changes, MissingDigests()
 
 
@@ -83,7 +83,7 @@ def record_holder(view: View, node_id: str, blobs: Iterable[Blob]) -> Iterator[C
 def record_fetched_blobs(view: View, report: HeldContent) -> Sequence[Change]:
     """Record the blobs that a node has fetched, ignoring those that are not assigned to it."""
     contents = [view.get(RegistryContent, digest) for digest in report.digests]
-    blobs = [Blob(digest=c.id, size=c.size) for c in contents if c is not None and report.node_id in c.wanted]
+    blobs = [Blob(digest=c.id, size=c.size) for c in contents if c is not None and report.node_id in c.assigned_nodes]
     return [*record_holder(view, report.node_id, blobs)]
 
 
@@ -93,11 +93,11 @@ def delete_reference(view: View, request: DeleteRequest) -> tuple[Sequence[Chang
         return _delete_blob(view, id)
     tag = view.get(RegistryTag, tag_id(request.repository, request.reference))
     if tag is not None:
-        return [base.Delete(tag)], DeleteResult(done=True, known=True)
+        return [base.Delete(tag)], DeleteResult(done=True, repository_exists=True)
     manifest = view.get(RegistryManifest, id)
     if manifest is None:
-        return [], DeleteResult(known=repository_exists(view, request.repository))
-    return [*delete_manifests(view, manifest)], DeleteResult(done=True, known=True)
+        return [], DeleteResult(repository_exists=repository_exists(view, request.repository))
+    return [*delete_manifests(view, manifest)], DeleteResult(done=True, repository_exists=True)
 
 
 def delete_manifests(view: View, *manifests: RegistryManifest) -> Iterator[Change]:
@@ -117,11 +117,11 @@ def delete_manifests(view: View, *manifests: RegistryManifest) -> Iterator[Chang
 def _delete_blob(view: View, id: str) -> tuple[Sequence[Change], DeleteResult]:
     blob = view.get(RegistryBlob, id)
     if blob is None:
-        return [], DeleteResult(known=repository_exists(view, id.partition("@")[0]))
+        return [], DeleteResult(repository_exists=repository_exists(view, id.partition("@")[0]))
     users = [manifest.digest for manifest in view.find(RegistryManifest, "names", id)]
     if users:
-        return [], DeleteResult(known=True, users=users)
-    return [base.Delete(blob)], DeleteResult(done=True, known=True)
+        return [], DeleteResult(repository_exists=True, referenced_by=users)
+    return [base.Delete(blob)], DeleteResult(done=True, repository_exists=True)
 
 
 def _link_blob(view: View, repository: str, blob: Blob) -> Iterator[Change]:

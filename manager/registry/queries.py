@@ -29,10 +29,10 @@ def find_manifest(view: View, request: FindManifest) -> FoundManifest:
     digest = tag.digest if tag is not None else request.reference
     manifest = view.get(RegistryManifest, repository_object_id(request.repository, digest))
     if manifest is None:
-        return FoundManifest(known=repository_exists(view, request.repository))
+        return FoundManifest(repository_exists=repository_exists(view, request.repository))
     at = (tag or manifest).updated_at
     return FoundManifest(
-        known=True,
+        repository_exists=True,
         manifest=Manifest(
             digest=manifest.digest,
             content=manifest.content,
@@ -46,8 +46,8 @@ def find_manifest(view: View, request: FindManifest) -> FoundManifest:
 def find_blob(view: View, request: FindBlob) -> FoundBlob:
     blob = view.get(RegistryBlob, repository_object_id(request.repository, request.digest))
     if blob is None:
-        return FoundBlob(known=repository_exists(view, request.repository))
-    return FoundBlob(known=True, blob=Blob(digest=blob.digest, size=blob.size, content=blob.content))
+        return FoundBlob(repository_exists=repository_exists(view, request.repository))
+    return FoundBlob(repository_exists=True, blob=Blob(digest=blob.digest, size=blob.size, content=blob.content))
 
 
 def repository_exists(view: View, repository: str) -> bool:
@@ -63,7 +63,7 @@ def list_names(view: View, request: ListRequest) -> NameList:
         return _paginate(repository_names(view), request)
     tags = [tag.tag for tag in view.find(RegistryTag, "repository", request.repository)]
     if not tags and not repository_exists(view, request.repository):
-        return NameList(known=False)
+        return NameList(repository_exists=False)
     return _paginate(tags, request)
 
 

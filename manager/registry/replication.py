@@ -28,8 +28,8 @@ def reconcile_content(view: View, content: RegistryContent) -> Iterator[Change]:
         return
     desired = _desired_holders(view, content)
     holders = [id for id in content.holders if id in desired]
-    if (desired, holders) != (content.wanted, content.holders):
-        yield Put(replace(content, wanted=desired, holders=holders))
+    if (desired, holders) != (content.assigned_nodes, content.holders):
+        yield Put(replace(content, assigned_nodes=desired, holders=holders))
 
 
 def content_references(view: View, content: str) -> set[str]:
@@ -54,22 +54,22 @@ def replica_expiry(view: View, node: Node) -> datetime | None:
     """Return when the node's replicas stop counting unless it returns, or None if it is ready."""
     if node.status.state == "ready":
         return None
-    return node.updated_at + timedelta(seconds=registry_config(view).patience)
+    return node.updated_at + timedelta(seconds=registry_config(view).replace_after)
 
 
 def _desired_holders(view: View, content: RegistryContent) -> list[str]:
     replicas = registry_config(view).copies
     available = _available_holders(view, content)
     if len(available) >= replicas:
-        selected = sorted(available, key=lambda id: (id not in content.wanted, _rendezvous_hash(content.id, id)))[
-            :replicas
-        ]
+        selected = sorted(
+            available, key=lambda id: (id not in content.assigned_nodes, _rendezvous_hash(content.id, id))
+        )[:replicas]
         return sorted(selected)
     holders = [id for id in content.holders if view.get(Node, id) is not None]
     if not holders:  # there is no source to replicate from
         return []
     candidates = [node.id for node in view.all(Node) if can_store_content(node) and node.id not in holders]
-    candidates.sort(key=lambda id: (id not in content.wanted, _rendezvous_hash(content.id, id)))
+    candidates.sort(key=lambda id: (id not in content.assigned_nodes, _rendezvous_hash(content.id, id)))
     return sorted([*holders, *candidates[: replicas - len(available)]])
 
 

@@ -43,7 +43,10 @@ def annotate_capacity(view: View, deploy: PlannedDeploy) -> Plan:
         name: _simulate_placement(planned, service, loads, ready, name in restarted)
         for name, service in services.items()
     }
-    steps = [replace(step, trouble=errors[step.name]) if errors.get(step.name) else step for step in deploy.plan.steps]
+    steps = [
+        replace(step, scheduling_error=errors[step.name]) if errors.get(step.name) else step
+        for step in deploy.plan.steps
+    ]
     return replace(deploy.plan, steps=steps)
 
 

@@ -40,7 +40,7 @@ def enable_sync(
         repository_secret(view, source)
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
-    return [Put(replace(stack, follow=source, commit="", trouble="", hosts="", accounts=sealed))]
+    return [Put(replace(stack, follow=source, commit="", sync_error="", known_hosts="", credentials=sealed))]
 
 
 def disable_sync(view: View, name: str) -> list[Change]:
@@ -48,7 +48,7 @@ def disable_sync(view: View, name: str) -> list[Change]:
     stack = find_stack(view, name)
     if stack is None or stack.follow is None:
         raise NotFound(f"stack {name} does not follow a repository", ("stack", name))
-    unsynced = replace(stack, follow=None, commit="", trouble="", hosts="", accounts=b"")
+    unsynced = replace(stack, follow=None, commit="", sync_error="", known_hosts="", credentials=b"")
     return [Put(unsynced) if stack.revisions else Delete(stack)]
 
 
@@ -79,4 +79,4 @@ def deploy_commit(
     changes = plan_deploy(view, prepared, vault, note=f"commit {fetched.commit[:12]}").changes
     revised = next((change.object for change in changes if isinstance(change.object, Stack)), stack)
     others = [change for change in changes if not isinstance(change.object, Stack)]
-    return [*others, Put(replace(revised, commit=fetched.commit, trouble="", hosts=fetched.hosts))]
+    return [*others, Put(replace(revised, commit=fetched.commit, sync_error="", known_hosts=fetched.known_hosts))]

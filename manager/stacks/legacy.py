@@ -29,16 +29,18 @@ def keep_legacy_services(view: View, prepared: PreparedDeployment) -> PreparedDe
     )
     unchanged = {
         key: old
-        for key, old in deployment.before.items()
+        for key, old in deployment.legacy_services.items()
         if key in current and _comparable_service(old) == _comparable_service(current[key])
     }
-    if not unchanged or prepared.found.faults:
+    if not unchanged or prepared.translated.errors:
         return prepared
     services = deployment.project["services"]
-    deployment = replace(deployment, project={**deployment.project, "services": {**services, **unchanged}}, before={})
+    deployment = replace(
+        deployment, project={**deployment.project, "services": {**services, **unchanged}}, legacy_services={}
+    )
     prepared = prepare_deployment(name, deployment)._replace(spared=prepared.spared)
     note = "keeping the behavior of the previous release until the definition changes in the compose file"
-    prepared.found.notes.append(f"services {', '.join(sorted(unchanged))}: {note}")
+    prepared.translated.notes.append(f"services {', '.join(sorted(unchanged))}: {note}")
     return prepared
 
 

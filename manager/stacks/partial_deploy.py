@@ -51,7 +51,7 @@ def select_services(view: View, prepared: PreparedDeployment) -> PreparedDeploym
         secrets=_select_keys(translated.secrets, used["secrets"]),
         configs=_select_keys(translated.configs, used["configs"]),
     )
-    return prepared._replace(deployment=deployment, found=translated, services=_select_keys(specs, services))
+    return prepared._replace(deployment=deployment, translated=translated, services=_select_keys(specs, services))
 
 
 def keep_inactive_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
@@ -65,7 +65,7 @@ def keep_inactive_services(view: View, prepared: PreparedDeployment) -> Prepared
 def merge_with_current_revision(view: View, stack: Stack, partial: Deployment, vault: Vault) -> Deployment:
     """Merge a partial deployment with the rest of the current revision, to form the next revision."""
     current, names = (
-        deployment_from_revision(stack, stack.current_revision, vault, partial.by),
+        deployment_from_revision(stack, stack.current_revision, vault, partial.author),
         StackContext(stack.spec.name, {}),
     )
     existing = {service.spec.name for service in view.find(Service, "stack", stack.spec.name)}

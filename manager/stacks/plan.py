@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import msgspec
+
 from common.compose.errors import ComposeError
 from common.errors import InvalidArgument
 from common.model.base import Spec
@@ -21,11 +23,11 @@ class PlanStep(Spec, frozen=True, kw_only=True):
     action: str
     key: str = ""
     fields: list[FieldChange] = []
-    shown: list[FieldChange] = []
+    display_fields: list[FieldChange] = msgspec.field(name="Shown", default_factory=list)
     restarts: int = 0
-    first: int = 0
-    why: list[str] = []
-    trouble: str = ""
+    canary_tasks: int = msgspec.field(name="First", default=0)
+    restart_causes: list[str] = msgspec.field(name="Why", default_factory=list)
+    scheduling_error: str = msgspec.field(name="Trouble", default="")
 
 
 class Plan(Spec, frozen=True, kw_only=True, omit_defaults=False):

@@ -49,7 +49,7 @@ def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterabl
 def describe_registry_credentials(view: View, old: Service | None, new: Service) -> list[FieldChange]:
     """List the cluster registry credentials that the service starts to use, and any failing ones that it uses."""
     previous = cluster_credentials.credentials_for_service(view, old) if old else []
-    notable = [a for a in cluster_credentials.credentials_for_service(view, new) if a.trouble or a not in previous]
+    notable = [a for a in cluster_credentials.credentials_for_service(view, new) if a.error or a not in previous]
     return (
         [FieldChange(name="registry account", new=", ".join(map(cluster_credentials.describe_credentials, notable)))]
         if notable

@@ -43,7 +43,7 @@ def plan_deploy(
 ) -> PlannedDeploy:
     """Return the plan and the store changes for a deploy. Raises DeployRejected with all errors found."""
     prepared = keep_legacy_services(view, prepared)
-    if prepared.deployment.only and not prepared.found.faults:
+    if prepared.deployment.only and not prepared.translated.errors:
         prepared = select_services(view, prepared)
     prepared = keep_inactive_services(view, prepared)
     name, deployment, translated, *_ = prepared
@@ -87,7 +87,7 @@ class _DeployPlanner:
         name, deployment, translated, services, spared = prepared
         self.changes: list[Change] = []
         self.steps: list[PlanStep] = []
-        self.errors = [*translated.faults]
+        self.errors = [*translated.errors]
         self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
         self._view, self._planned_view = view, OverlayView(view)
         for key, request in translated.networks.items():
@@ -159,7 +159,7 @@ class _DeployPlanner:
             existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
             image = self._deployment.images.get(key, PinnedImage())
             desired = DesiredService(
-                key, spec, image, self._deployment.accounts.get(key, ""), self._deployment.renew_volumes
+                key, spec, image, self._deployment.credentials.get(key, ""), self._deployment.renew_volumes
             )
             if existing:
                 self._planned_view.put(existing)

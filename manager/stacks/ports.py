@@ -14,21 +14,25 @@ from manager.state.port_conflicts import describe_port_conflict, find_port_confl
 from manager.store.base import Put, View
 
 
-def check_port_conflicts(view: View, deploy: PlannedDeploy, node_id: str, held: Mapping[str, str]) -> PlannedDeploy:
+def check_port_conflicts(
+    view: View, deploy: PlannedDeploy, node_id: str, port_owners: Mapping[str, str]
+) -> PlannedDeploy:
     """Add a note to the plan for each port conflict. Raises DeployRejected if no other node could route to the service."""
-    errors = [*_port_conflicts(view, deploy, node_id, held)]
+    errors = [*_port_conflicts(view, deploy, node_id, port_owners)]
     if errors and has_single_live_node(view):
         raise DeployRejected(errors)
     notes = [*deploy.plan.notes, *(error.message for error in errors)]
     return deploy._replace(plan=replace(deploy.plan, notes=notes)) if errors else deploy
 
 
-def _port_conflicts(view: View, deploy: PlannedDeploy, node_id: str, held: Mapping[str, str]) -> Iterator[ComposeError]:
+def _port_conflicts(
+    view: View, deploy: PlannedDeploy, node_id: str, port_owners: Mapping[str, str]
+) -> Iterator[ComposeError]:
     node, keys = view.get(Node, node_id), {step.name: step.key for step in deploy.plan.steps if step.kind == "service"}
     for change in deploy.changes:
         service = change.object
         if node is None or not isinstance(change, Put) or not isinstance(service, Service):
             continue
         ports = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()
-        for port, holder in find_port_conflicts(view, ports, held):
+        for port, holder in find_port_conflicts(view, ports, port_owners):
             yield ComposeError(f"{keys[service.spec.name]}.ports", describe_port_conflict(view, node, [port], holder))

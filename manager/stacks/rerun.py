@@ -16,7 +16,7 @@ from manager.validation.admission import advance_job_iteration
 def start_service(view: View, service: Service, ids: IdGenerator) -> Sequence[Put]:
     """Return the changes that start a stopped service or rerun its finished tasks. New tasks wait for the service's dependencies."""
     if service.stopped:
-        return (Put(replace(service, stopped=False, cleared=(0, 0))),)
+        return (Put(replace(service, stopped=False, unblocked_generation=(0, 0))),)
     if is_job(service):
         finished = not any(map(should_run, view.find(Task, "service", service.id)))
         return (Put(advance_job_iteration(view, service, service)),) if finished and not service.spec.schedule else ()
@@ -35,7 +35,7 @@ def rerun_tasks(view: View, service: Service, tasks: list[Task], ids: IdGenerato
 
     The old tasks get an invalid spec version, so that they no longer count as completed.
     """
-    service = replace(service, cleared=(0, 0))
+    service = replace(service, unblocked_generation=(0, 0))
     old = (replace(task, spec=task_spec(view, task), spec_version=Version(index=-1)) for task in tasks)
     new = (new_task(service, ids(), slot=task.slot, node_id="" if task.slot else task.node_id) for task in tasks)
     return Put(service), *map(Put, (*old, *new))

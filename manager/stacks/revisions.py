@@ -33,7 +33,7 @@ def append_revision(view: View, stack: Stack, deployment: Deployment, vault: Vau
         project=deployment.project,
         images={name: image for name, image in images.items() if image.digest},
         contents=keys,
-        by=deployment.by,
+        author=deployment.author,
         at=view.now,
         note=note,
     )
@@ -68,7 +68,7 @@ def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by:
         path: vault.unseal(content_seal_id(stack, key), stack.contents[key]) for path, key in revision.contents.items()
     }
     return Deployment(
-        project=revision.project, images=revision.images, contents=dict(contents), by=by, keep_networks=True
+        project=revision.project, images=revision.images, contents=dict(contents), author=by, keep_networks=True
     )
 
 

@@ -32,10 +32,10 @@ class FileKind(NamedTuple):
     """The differences between secrets and configs. `seal` prepares a spec for storage; `data` returns the plaintext."""
 
     name: str
-    of: type[Any]
+    object_type: type[Any]
     spec: type[Any]
     check: Callable[[Any], None]
-    sealed: Callable[[str, Any], Any]
+    seal: Callable[[str, Any], Any]
     data: Callable[[Any], bytes]
 
 
@@ -62,10 +62,10 @@ def plan_secret_or_config(
     """Plan one secret or config. `request` is the body of POST /secrets/create or /configs/create. Raises InvalidArgument."""
     spec = replace(parse_object(request, kind.spec), data=data)
     kind.check(spec)
-    check_stack_prefix(view, kind.of, spec.name)
+    check_stack_prefix(view, kind.object_type, spec.name)
     step = PlanStep(kind=kind.name, name=spec.name, key=f"{kind.name}s.{key}", action="keep")
-    new = Put(kind.of(id=id, spec=kind.sealed(id, spec)))
-    existing: SecretOrConfig | None = next(iter(view.find(kind.of, "name", spec.name.lower())), None)
+    new = Put(kind.object_type(id=id, spec=kind.seal(id, spec)))
+    existing: SecretOrConfig | None = next(iter(view.find(kind.object_type, "name", spec.name.lower())), None)
     if existing is None:
         return ObjectPlan(replace(step, action="create"), (new,))
     if kind.data(existing) != data or existing.spec.templating != spec.templating:

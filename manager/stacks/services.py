@@ -61,8 +61,8 @@ class DesiredService(NamedTuple):
     key: str
     spec: ServiceSpec
     image: PinnedImage
-    account: str
-    renews: bool = False
+    registry_auth: str
+    renew_volumes: bool = False
 
 
 def plan_service(
@@ -78,15 +78,15 @@ def plan_service(
     except InvalidArgument as error:
         raise ComposeError(f"services.{desired.key}.image", error.message) from None
     step = PlanStep(kind="service", name=spec.name, key=f"services.{desired.key}", action="keep")
-    header = pull_credentials.normalize_auth_header(desired.account, spec)
+    header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     if existing is None:
         id = ids()
         service = replace(
-            admit_new_service(view, id, spec), account=pull_credentials.seal_service_credentials(vault, id, header)
+            admit_new_service(view, id, spec), credentials=pull_credentials.seal_service_credentials(vault, id, header)
         )
         fields = diff_service_specs(view, ServiceSpec(), service.spec)
         shown = [*describe_new_service(service.spec, fields), *describe_registry_credentials(view, None, service)]
-        return ObjectPlan(replace(step, action="create", fields=fields, shown=shown), (Put(service),))
+        return ObjectPlan(replace(step, action="create", fields=fields, display_fields=shown), (Put(service),))
     if existing.spec.labels.get(STACK_LABEL) != stack:
         raise ComposeError(step.key, f"service {spec.name} already exists and does not belong to this stack")
     if existing.pending_delete:
@@ -99,7 +99,7 @@ def plan_service(
     stuck = is_update_paused(existing) and not awaits_approval(existing)
     stopped = [FieldChange(name="state", old="stopped", new="running")] if existing.stopped else []
     if is_same_service_spec(_without_markers(existing.spec), _without_markers(updated.spec)) and not stuck:
-        unchanged = replace(existing if existing.spec.labels == updated.spec.labels else updated, account=account)
+        unchanged = replace(existing if existing.spec.labels == updated.spec.labels else updated, credentials=account)
         if stopped:
             changes = start_service(view, replace(unchanged, stopped=True), ids)
             return ObjectPlan(replace(step, action="update", fields=stopped), tuple(changes))
@@ -120,10 +120,10 @@ def plan_service(
         *describe_changed_service(existing.spec, updated.spec, fields),
         *describe_registry_credentials(view, existing, updated),
     ]
-    step = replace(step, action="update", fields=fields, shown=shown)
-    updated = replace(updated, account=account, previous_account=previous)
+    step = replace(step, action="update", fields=fields, display_fields=shown)
+    updated = replace(updated, credentials=account, previous_credentials=previous)
     step = _with_restarts(view, step, existing, updated)
-    if desired.renews and step.restarts:
+    if desired.renew_volumes and step.restarts:
         labels = {**updated.spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
         updated = replace(updated, spec=replace(updated.spec, labels=labels))
     reruns = COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
@@ -195,7 +195,7 @@ def _check_driver_options(view: View, desired: DesiredService, existing: Service
 
 
 def _has_different_options(node: Node, volume: str, fingerprint: str) -> bool:
-    marks, volumes = node.description.volume_marks, node.description.volumes
+    marks, volumes = node.description.volume_fingerprints, node.description.volumes
     return marks is not None and volume in (volumes or ()) and marks.get(volume, "") != fingerprint
 
 
@@ -230,7 +230,7 @@ def _with_restarts(view: View, step: PlanStep, old: Service, new: Service) -> Pl
     """Add the number of tasks that the update replaces, and the fields that cause it, to `step`."""
     tasks = sum(map(should_run, view.find(Task, "service", old.id)))
     if is_job(new):
-        return step if new.spec.schedule else replace(step, restarts=tasks, why=["updating a job reruns it"])
+        return step if new.spec.schedule else replace(step, restarts=tasks, restart_causes=["updating a job reruns it"])
     before, after = (without_placement(service.spec.task_template) for service in (old, new))
     causes = [
         field.name
@@ -239,9 +239,14 @@ def _with_restarts(view: View, step: PlanStep, old: Service, new: Service) -> Pl
     if host_ports(old.spec) != host_ports(new.spec):
         causes.append("ports")
     restarts = new.spec_version != old.spec_version and (not is_same_template(before, after) or "ports" in causes)
-    canaries = new.spec.canary.tasks if new.trial and new.spec.canary else 0
+    canaries = new.spec.canary.tasks if new.canary_state and new.spec.canary else 0
     return (
-        replace(step, restarts=tasks, first=canaries if canaries < tasks else 0, why=collapse_volume_fields(causes))
+        replace(
+            step,
+            restarts=tasks,
+            canary_tasks=canaries if canaries < tasks else 0,
+            restart_causes=collapse_volume_fields(causes),
+        )
         if restarts
         else step
     )

@@ -18,7 +18,7 @@ class PreparedDeployment(NamedTuple):
 
     name: str
     deployment: Deployment
-    found: TranslatedProject
+    translated: TranslatedProject
     services: dict[str, ServiceSpec]
     spared: Collection[str] = ()
 

@@ -13,18 +13,18 @@ from common.auth import caller
 from common.model import (
     BackupTarget,
     Cluster,
+    ClusterCredentials,
     Config,
     Network,
     Node,
     Receiver,
-    RegistryAccount,
     RegistryTag,
     Secret,
     Service,
     Stack,
     User,
     Volume,
-    VolumeHome,
+    VolumePlacement,
 )
 from common.model.kinds import kind_noun
 from manager.state.lookup import node_name
@@ -42,12 +42,12 @@ _AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # user-controlled fields; the 
     Config: ("spec",),
     Network: ("spec",),
     Volume: ("spec",),
-    VolumeHome: ("moving",),
+    VolumePlacement: ("move_target",),
     Stack: ("revisions", "follow"),
     User: ("spec", "token", "certificate", "tokens"),
     Receiver: ("spec", "sealed"),
     BackupTarget: ("spec", "sealed"),
-    RegistryAccount: ("spec", "sealed"),
+    ClusterCredentials: ("spec", "sealed"),
     RegistryTag: ("digest",),
     Cluster: (
         "spec",
@@ -58,7 +58,7 @@ _AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # user-controlled fields; the 
         "network_keys",
         "registry",
         "web",
-        "homes",
+        "places_all_volumes",
     ),
 }
 _action: ContextVar[str] = ContextVar("action", default="")
@@ -89,7 +89,7 @@ class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     node: str
     action: str
     objects: Sequence[AuditedObject] = ()
-    more: int = 0
+    omitted: int = 0
     host: str = ""
 
 
@@ -135,7 +135,7 @@ def format_audit_entry(view: View, entry: AuditEntry) -> dict[str, Any]:
         "Node": node_name(node) if node else record.host or record.node,
         "Action": record.action,
         "Objects": objects,
-        "More": record.more,
+        "More": record.omitted,
     }
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument
 from common.ids import object_id
 from common.masking import mask_credentials
-from common.model import BackupTarget, BackupTargetSpec, Node, Target, VolumeHome
+from common.model import BackupTarget, BackupTargetSpec, Node, Target, VolumePlacement
 from common.model.target import NODES_PREFIX
 from common.net.tunnel_api import NodeLocation
 from manager.state.lookup import node_name, require_object
@@ -43,14 +43,16 @@ def seal_backup_target(vault: Vault, target: Target) -> BackupTarget:
 def unseal_backup_target(view: View, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
     """Decrypt a target and add the addresses of its nodes. Raises Unavailable."""
     decrypted = msgspec.msgpack.decode(unseal(target.id, target.sealed), type=Target)
-    return replace(decrypted, places=repository_nodes(view, target.spec))
+    return replace(decrypted, nodes=repository_nodes(view, target.spec))
 
 
 def repository_nodes(view: View, spec: BackupTargetSpec) -> list[NodeLocation]:
     """Return the nodes that store the repository, skipping those that have left the cluster."""
     ids = spec.repository.removeprefix(NODES_PREFIX).split(",") if spec.repository.startswith(NODES_PREFIX) else ()
     nodes = filter(None, (view.get(Node, id) for id in ids))
-    return [NodeLocation(node_id=node.id, host=node_name(node), address=node.description.peers) for node in nodes]
+    return [
+        NodeLocation(node_id=node.id, host=node_name(node), address=node.description.peer_address) for node in nodes
+    ]
 
 
 def with_node_names(view: View, spec: BackupTargetSpec) -> BackupTargetSpec:
@@ -62,8 +64,10 @@ def find_backup_target(view: View, name: str) -> BackupTarget | None:
     return next((target for target in view.find(BackupTarget, "name", name.lower()) if target.spec.name == name), None)
 
 
-def volumes_using_target(view: View, name: str) -> list[VolumeHome]:
+def volumes_using_target(view: View, name: str) -> list[VolumePlacement]:
     placements = (
-        placement for placement in view.all(VolumeHome) if placement.spec.backup and placement.spec.backup.to == name
+        placement
+        for placement in view.all(VolumePlacement)
+        if placement.spec.backup and placement.spec.backup.to == name
     )
     return sorted(placements, key=lambda placement: placement.spec.name)

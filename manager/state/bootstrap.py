@@ -58,7 +58,7 @@ def new_manager_node(node_id: str) -> Node:
     return Node(
         id=node_id,
         spec=NodeSpec(role="manager"),
-        manages=True,
+        was_manager=True,
         status=NodeStatus(state="unknown"),
         manager_status=ManagerStatus(leader=True, reachability="reachable"),
     )

@@ -21,26 +21,26 @@ IN_PROGRESS_MESSAGE = "update in progress"
 
 def with_canary_state(view: View, before: Service, after: Service) -> Service:
     """Return the updated service `after` with its canary state. The rollback target remains the spec from before the canary."""
-    if before.trial and before.previous_spec:
+    if before.canary_state and before.previous_spec:
         after = replace(after, previous_spec=before.previous_spec)
     if after.spec.canary is None:
-        return replace(after, trial=None)
+        return replace(after, canary_state=None)
     if before.spec_version != after.spec_version:
-        return replace(after, trial=_start_canary(view, before, after))
+        return replace(after, canary_state=_start_canary(view, before, after))
     status = before.update_status if is_canary_active(before) else after.update_status
-    return replace(after, trial=before.trial, update_status=status)
+    return replace(after, canary_state=before.canary_state, update_status=status)
 
 
 def rollback_target(service: Service) -> ServiceSpec | None:
     """Return the spec that a rollback restores. During a canary update, it keeps the current replica count."""
-    if service.trial is None or service.previous_spec is None:
+    if service.canary_state is None or service.previous_spec is None:
         return service.previous_spec
     return replace(service.previous_spec, mode=service.spec.mode)
 
 
 def _start_canary(view: View, before: Service, after: Service) -> CanaryState | None:
     """Create the canary state, or return None if no running task needs to be replaced."""
-    old_version = before.trial.before if before.trial else before.spec_version.index
+    old_version = before.canary_state.previous_spec_version if before.canary_state else before.spec_version.index
     slots = group_by_slot(filter(should_run, view.find(Task, "service", before.id)))
     if (
         is_job(after)
@@ -53,23 +53,31 @@ def _start_canary(view: View, before: Service, after: Service) -> CanaryState | 
     replicas = desired_replicas(after.spec.mode)
     if after.spec.canary and 0 < (len(slots) if replicas is None else replicas) <= after.spec.canary.tasks:
         return None
-    return CanaryState(before=old_version, since=view.now)
+    return CanaryState(previous_spec_version=old_version, since=view.now)
 
 
 def requires_approval(service: Service) -> bool:
     """Return whether the service has a canary update that only a user can promote."""
-    return service.trial is not None and service.spec.canary is not None and not service.spec.canary.quiet
+    return service.canary_state is not None and service.spec.canary is not None and not service.spec.canary.quiet_period
 
 
 def awaits_approval(service: Service) -> bool:
     """Return whether the update is waiting only for a user's approval."""
-    return service.trial is not None and service.trial.asked_at is not None and is_update_paused(service)
+    return (
+        service.canary_state is not None
+        and service.canary_state.approval_requested_at is not None
+        and is_update_paused(service)
+    )
 
 
 def is_canary_active(service: Service) -> bool:
     """Return whether the canary is rolling out or holding back the other tasks. False after a failure and while there are no tasks."""
     status = service.update_status
-    return service.trial is not None and status is not None and (status.state == "updating" or awaits_approval(service))
+    return (
+        service.canary_state is not None
+        and status is not None
+        and (status.state == "updating" or awaits_approval(service))
+    )
 
 
 def is_canary_holding(service: Service) -> bool:
@@ -84,11 +92,14 @@ def is_update_paused(service: Service) -> bool:
 
 def request_approval(service: Service, message: str, now: datetime) -> Service:
     """Pause the update until it is approved. Docker clients understand the paused state and display its message."""
-    assert service.trial is not None
+    assert service.canary_state is not None
     assert service.update_status is not None
     status = replace(service.update_status, state="paused", message=message)
-    trial = replace(service.trial, asked_at=service.trial.asked_at if awaits_approval(service) else now)
-    return replace(service, trial=trial, update_status=status)
+    trial = replace(
+        service.canary_state,
+        approval_requested_at=service.canary_state.approval_requested_at if awaits_approval(service) else now,
+    )
+    return replace(service, canary_state=trial, update_status=status)
 
 
 def resume_canary(service: Service) -> Service:
@@ -103,8 +114,12 @@ def resume_canary(service: Service) -> Service:
 def promote_canary(service: Service, now: datetime) -> Service:
     """Promote the canary, so that all other tasks are updated. Earlier canary failures no longer count."""
     status = UpdateStatus(state="updating", started_at=now, message=IN_PROGRESS_MESSAGE)
-    return replace(service, trial=None, update_status=status)
+    return replace(service, canary_state=None, update_status=status)
 
 
 def clear_approval_request(service: Service) -> Service:
-    return replace(service, trial=replace(service.trial, asked_at=None)) if service.trial else service
+    return (
+        replace(service, canary_state=replace(service.canary_state, approval_requested_at=None))
+        if service.canary_state
+        else service
+    )

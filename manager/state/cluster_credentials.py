@@ -8,7 +8,7 @@ from contextlib import suppress
 import msgspec
 
 from common.errors import InvalidArgument
-from common.model import RegistryAccount, Service, ServiceSpec
+from common.model import ClusterCredentials, Service, ServiceSpec
 from common.text.image_reference import parse_reference
 from manager.state.vault import Vault
 from manager.store.base import View
@@ -27,23 +27,23 @@ def seal_registry_login(vault: Vault, id: str, login: RegistryLogin) -> bytes:
     return vault.seal(id, msgspec.msgpack.encode(login))
 
 
-def unseal_registry_login(unseal: Unseal, account: RegistryAccount) -> RegistryLogin:
+def unseal_registry_login(unseal: Unseal, account: ClusterCredentials) -> RegistryLogin:
     """Decrypt the credentials. Raises Unavailable."""
     return msgspec.msgpack.decode(unseal(account.id, account.sealed), type=RegistryLogin)
 
 
-def auth_headers_by_registry(unseal: Unseal, accounts: Sequence[RegistryAccount]) -> dict[str, str]:
+def auth_headers_by_registry(unseal: Unseal, accounts: Sequence[ClusterCredentials]) -> dict[str, str]:
     """Return the X-Registry-Auth header for each registry. Raises Unavailable."""
     return {account.spec.name: unseal_registry_login(unseal, account).header for account in accounts}
 
 
-def find_registry_credentials(view: View, registry: str) -> RegistryAccount | None:
-    return next(iter(view.find(RegistryAccount, "name", registry)), None)
+def find_registry_credentials(view: View, registry: str) -> ClusterCredentials | None:
+    return next(iter(view.find(ClusterCredentials, "name", registry)), None)
 
 
-def credentials_for_service(view: View, service: Service) -> list[RegistryAccount]:
+def credentials_for_service(view: View, service: Service) -> list[ClusterCredentials]:
     """Return the credentials that the service may use for the images in its current and previous specs."""
-    if not view.count(RegistryAccount):
+    if not view.count(ClusterCredentials):
         return []
     specs = (service.spec, service.previous_spec)
     names = dict.fromkeys(name for spec in specs if spec for name in image_registries(spec))
@@ -51,9 +51,9 @@ def credentials_for_service(view: View, service: Service) -> list[RegistryAccoun
     return [account for account in accounts if account and (account.spec.shared or not service.spec.confined)]
 
 
-def describe_credentials(account: RegistryAccount) -> str:
+def describe_credentials(account: ClusterCredentials) -> str:
     """Describe the credentials to any user that can see the service. The error details are omitted, because they are for admins only."""
-    warning = " (failing: run `shoal registry accounts` for details)" if account.trouble else ""
+    warning = " (failing: run `shoal registry accounts` for details)" if account.error else ""
     return f"cluster credentials for {account.spec.name}{warning}"
 
 

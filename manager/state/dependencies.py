@@ -62,14 +62,14 @@ def has_service_started(view: View, service: Service) -> bool:
 def _is_condition_met(view: View, service: Service, condition: str) -> bool:
     """Return whether the service satisfies `condition`. Assumes that the task loops have already run (see manager/loops/all.py)."""
     counts, slots = count_service_tasks(view, service), desired_replicas(service.spec.mode) or 0
-    if service.stopped or not is_rollout_settled(service) or counts.coming:
+    if service.stopped or not is_rollout_settled(service) or counts.pending:
         return False
     if awaits_first_run(service):
         return condition != "completed"
     if condition == "healthy":
         return not counts.starting and counts.healthy >= slots
     if condition == "completed":
-        return not counts.starting and not counts.running and counts.done >= counts.wanted
+        return not counts.starting and not counts.running and counts.done >= counts.desired
     missing = slots - counts.running - counts.starting - counts.done
     return missing <= 0 or sum(map(_had_started, final_tasks(view, service, "failed"))) >= missing
 

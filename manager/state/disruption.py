@@ -45,7 +45,7 @@ def find_disruption_blocker(view: View, service: Service, task: Task) -> Task | 
 
 def is_stuck(view: View, task: Task) -> bool:
     """Return whether the task is failing or blocked, as opposed to just starting."""
-    return bool(task.tries or _task_error(view, task))
+    return bool(task.consecutive_restarts or _task_error(view, task))
 
 
 def describe_peer_wait(view: View, service: Service, task: Task) -> str:

@@ -53,8 +53,8 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     """
 
     state: str
-    why: str
-    wanted: int
+    reason: str = msgspec.field(name="why")
+    desired: int = msgspec.field(name="wanted")
     running: int
     ready: int
     done: int
@@ -81,7 +81,7 @@ def assess_health(view: View, service: Service) -> ServiceHealth:
             unreachable, nowhere = check_port_reachability(view, service)
             reason, state = unreachable or reason, FAILING if nowhere else state
     return ServiceHealth(
-        state, reason, counts.wanted, counts.running, counts.ready, counts.done, has_service_started(view, service)
+        state, reason, counts.desired, counts.running, counts.ready, counts.done, has_service_started(view, service)
     )
 
 
@@ -134,7 +134,7 @@ def _assess_dependencies(view: View, service: Service) -> Assessment | None:
         state, reason = _assess_cycle(view, service) or (CONVERGING, "")
     else:
         before, health = [*waits.values()], None if len(waits) == _MAX_CHAIN_LENGTH else assess_health(view, service)
-        state, reason = (health.state, health.why) if health else (CONVERGING, "")
+        state, reason = (health.state, health.reason) if health else (CONVERGING, "")
     return (
         (CONVERGING, next(iter(waits.values())))
         if state in (HEALTHY, CONVERGING)
@@ -175,12 +175,14 @@ def _assess_task_errors(view: View, service: Service) -> Assessment | None:
             continue
         if task.status.message == RESTARTING_MESSAGE:
             return CONVERGING, "a process is restarting in its container"
-        reason = task.status.err or (previous_task_error(view, task) if task.tries else "health check is failing")
-        if phase == "again" and task.tries == 1 and not reason:
+        reason = task.status.err or (
+            previous_task_error(view, task) if task.consecutive_restarts else "health check is failing"
+        )
+        if phase == "again" and task.consecutive_restarts == 1 and not reason:
             continue  # the previous task exited successfully
         if UNHEALTHY_ERROR in reason and phase == "unhealthy":
             return FAILED, reason  # it will not be restarted
-        if task.tries >= (PROMPT_FAILING_THRESHOLD if restarts_promptly(service) else FAILING_THRESHOLD):
+        if task.consecutive_restarts >= (PROMPT_FAILING_THRESHOLD if restarts_promptly(service) else FAILING_THRESHOLD):
             return FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}"
         return (DEGRADED, reason) if reason else (CONVERGING, "last task exited, starting a replacement")
     return None
@@ -188,7 +190,7 @@ def _assess_task_errors(view: View, service: Service) -> Assessment | None:
 
 def _assess_progress(view: View, service: Service, counts: TaskCounts) -> Assessment:
     """Assess a service whose only possible errors are permanently failed tasks."""
-    if counts.coming:
+    if counts.pending:
         task = next(tasks_in_phase(view, service, "coming"), None)
         return CONVERGING, _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
     if counts.starting:
@@ -196,8 +198,8 @@ def _assess_progress(view: View, service: Service, counts: TaskCounts) -> Assess
     if service.update_status and is_canary_holding(service):
         return HEALTHY if awaits_approval(service) else CONVERGING, service.update_status.message
     if not is_rollout_settled(service):
-        return CONVERGING, "verifying that tasks are stable" if counts.ready == counts.wanted else ""
-    if counts.ready == counts.wanted and (counts.wanted or total_completions(service.spec.mode) == 0):
+        return CONVERGING, "verifying that tasks are stable" if counts.ready == counts.desired else ""
+    if counts.ready == counts.desired and (counts.desired or total_completions(service.spec.mode) == 0):
         return HEALTHY, ""
     failed = None if counts.running and is_job(service) else next(final_tasks(view, service, "failed"), None)
     return (FAILED, failed.status.err or UNKNOWN_REASON) if failed else (CONVERGING, "")

@@ -46,17 +46,18 @@ def seal_service_credentials(vault: Vault, service_id: str, header: str) -> byte
 
 
 def credentials_after_update(
-    vault: Vault, service: Service, header: str = "", *, back: bool = False
+    vault: Vault, service: Service, header: str = "", *, is_rollback: bool = False
 ) -> tuple[bytes, bytes]:
     """Return the encrypted credentials for the new spec and for the rollback spec of an updated service. Raises Unavailable.
     The new spec uses `header` if given, the previous credentials on a rollback, and the current ones otherwise.
     """
-    current, plaintext = _load_credentials(vault, service.id, service.account, service.spec)
-    previous, _ = _load_credentials(vault, service.id, service.previous_account, service.previous_spec)
-    rollback = previous if service.trial and not back else current  # a canary spec is never a rollback target
+    current, plaintext = _load_credentials(vault, service.id, service.credentials, service.spec)
+    previous, _ = _load_credentials(vault, service.id, service.previous_credentials, service.previous_spec)
+    # a canary spec is never a rollback target
+    rollback = previous if service.canary_state and not is_rollback else current
     if header:
         return current if header == plaintext else seal_service_credentials(vault, service.id, header), rollback
-    return previous if back else current, rollback
+    return previous if is_rollback else current, rollback
 
 
 def _load_credentials(vault: Vault, id: str, sealed: bytes, spec: ServiceSpec | None) -> tuple[bytes, str]:
@@ -77,7 +78,7 @@ def seal_stack_credentials(vault: Vault, stack_id: str, header: str) -> bytes:
 
 def unseal_stack_credentials(vault: Vault, stack: Stack) -> str:
     """Decrypt the stack's X-Registry-Config header. Raises Unavailable."""
-    return vault.unseal(credentials_seal_id(stack.id), stack.accounts).decode() if stack.accounts else ""
+    return vault.unseal(credentials_seal_id(stack.id), stack.credentials).decode() if stack.credentials else ""
 
 
 def credentials_seal_id(id: str) -> str:

@@ -36,7 +36,9 @@ def list_runs(service: Service) -> list[JobRun]:
         return status.runs
     version = service.spec_version.index
     return [
-        JobRun(number=current_iteration(service), state=RUNNING, started_at=status.last_execution, spec_version=version)
+        JobRun(
+            iteration=current_iteration(service), state=RUNNING, started_at=status.last_execution, spec_version=version
+        )
     ]
 
 
@@ -64,13 +66,13 @@ def last_run_error(service: Service) -> str:
     """Return the error of the last run that completed or failed, or "" if it succeeded."""
     ended = (run for run in reversed(list_runs(service)) if run.state in (COMPLETE, FAILED))
     last = next(ended, None)
-    return f"run {last.number} failed: {last.err or 'unknown error'}" if last and last.state == FAILED else ""
+    return f"run {last.iteration} failed: {last.err or 'unknown error'}" if last and last.state == FAILED else ""
 
 
 def run_blocked_reason(service: Service) -> str:
     active, schedule = active_runs(service), service.spec.schedule
     if active and schedule and schedule.overlap == FORBID:
-        return f"still busy with run {active[-1].number}"
+        return f"still busy with run {active[-1].iteration}"
     return f"still busy with {len(active)} runs" if len(active) >= MAX_CONCURRENT_RUNS else ""
 
 
@@ -80,7 +82,7 @@ def start_run(service: Service, now: datetime, due: datetime | None = None, args
     if schedule and schedule.overlap == REPLACE_RUN:
         runs = stop_active_runs(runs, now, f"replaced by run {number}")
     run = JobRun(
-        number=number, state=RUNNING, due=due, started_at=now, args=args, spec_version=service.spec_version.index
+        iteration=number, state=RUNNING, due=due, started_at=now, args=args, spec_version=service.spec_version.index
     )
     status = service.job_status or JobStatus()
     status = replace(status, job_iteration=Version(index=number), last_execution=now, runs=[*runs, run])
@@ -101,15 +103,17 @@ def prune_runs(runs: list[JobRun], limit: int) -> list[JobRun]:
     """Retain the active runs and the newest `limit` finished, failed and skipped runs each. A negative limit means `MAX_RUN_HISTORY`."""
     limit = MAX_RUN_HISTORY if limit < 0 else min(max(limit, 1), MAX_RUN_HISTORY)
     finished = [run for run in runs if run.state not in (RUNNING, SKIPPED)]
-    numbers = {run.number for run in (*finished[-limit:], *[run for run in finished if run.state == FAILED][-limit:])}
-    retained = [run for run in runs if run.state == RUNNING or (run.state != SKIPPED and run.number in numbers)]
+    numbers = {
+        run.iteration for run in (*finished[-limit:], *[run for run in finished if run.state == FAILED][-limit:])
+    }
+    retained = [run for run in runs if run.state == RUNNING or (run.state != SKIPPED and run.iteration in numbers)]
     skipped = [run for run in runs if run.state == SKIPPED][-limit:]
     return [run for run in runs if run in retained or run in skipped]
 
 
 def tasks_of_run(view: View, service: Service, run: JobRun) -> list[Task]:
     tasks = view.find(Task, "service", service.id)
-    return [task for task in tasks if task.job_iteration and task.job_iteration.index == run.number]
+    return [task for task in tasks if task.job_iteration and task.job_iteration.index == run.iteration]
 
 
 def is_job_slot_done(service: Service, tasks: list[Task]) -> bool:

@@ -66,7 +66,7 @@ def current_generation(service: Service) -> tuple[int, int]:
 
 def stable_version(service: Service) -> Version:
     """Return the spec version for new tasks outside the canary."""
-    return Version(index=service.trial.before) if service.trial else service.spec_version
+    return Version(index=service.canary_state.previous_spec_version) if service.canary_state else service.spec_version
 
 
 def has_desired_version(service: Service, task: Task) -> bool:
@@ -76,7 +76,7 @@ def has_desired_version(service: Service, task: Task) -> bool:
 
 def awaits_dependencies(service: Service) -> bool:
     """Return whether `depends_on` still holds back the tasks of the current generation."""
-    return bool(service.spec.depends_on) and service.cleared != current_generation(service)
+    return bool(service.spec.depends_on) and service.unblocked_generation != current_generation(service)
 
 
 def timedelta_from_ns(value: int) -> timedelta:
@@ -111,7 +111,7 @@ def waits_for_node(view: View, service: Service, task: Task) -> bool:
     if service_mode_name(service) != "global" or restart_policy(service).condition == "none":
         return False
     updating = service.update_status is not None and service.update_status.completed_at is None
-    return task.spec_version == stable_version(service) and (not updating or service.trial is not None)
+    return task.spec_version == stable_version(service) and (not updating or service.canary_state is not None)
 
 
 def accepts_tasks(node: Node) -> bool:
@@ -162,7 +162,7 @@ def new_task(
         status=TaskStatus(state=TaskState.NEW, message="created"),
         desired_state=TaskState.READY if ready else running,
         name=f"{service.spec.name}.{slot or node_id}.{id}",
-        job_iteration=Version(index=run.number) if run else None,
+        job_iteration=Version(index=run.iteration) if run else None,
     )
 
 

@@ -53,7 +53,7 @@ def _with_run_args(service: Service, task: Task, spec: TaskSpec) -> TaskSpec:
     """Apply the argument override of the task's job run, if there is one."""
     if task.job_iteration is None or service.job_status is None or spec.container_spec is None:
         return spec
-    args = next((run.args for run in service.job_status.runs if run.number == task.job_iteration.index), None)
+    args = next((run.args for run in service.job_status.runs if run.iteration == task.job_iteration.index), None)
     return spec if args is None else replace(spec, container_spec=replace(spec.container_spec, args=args))
 
 
@@ -183,14 +183,14 @@ def _normalize_template(spec: TaskSpec) -> TaskSpec:
 
 def prune_past_templates(service: Service, used: set[int]) -> Service:
     """Return `service` without the past templates that no task runs or will run."""
-    used = used | ({service.trial.before} if service.trial else set())
+    used = used | ({service.canary_state.previous_spec_version} if service.canary_state else set())
     return replace(service, past_templates={n: spec for n, spec in service.past_templates.items() if n in used})
 
 
 def force_new_version(service: Service) -> Service:
     """Return `service` with the same spec under a new version, so that all tasks are replaced."""
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
-    return replace(service, spec_version=Version(index=max(past) + 1), past_templates=past, trial=None)
+    return replace(service, spec_version=Version(index=max(past) + 1), past_templates=past, canary_state=None)
 
 
 def apply_service_spec(service: Service, spec: ServiceSpec, *, in_place: bool = False) -> Service:
@@ -217,4 +217,4 @@ def apply_service_spec(service: Service, spec: ServiceSpec, *, in_place: bool = 
             (index for index, old in past.items() if is_same_template(old, spec.task_template)), default=version
         )
     past.pop(version, None)
-    return replace(service, spec=spec, spec_version=Version(index=version), past_templates=past, trial=None)
+    return replace(service, spec=spec, spec_version=Version(index=version), past_templates=past, canary_state=None)

@@ -33,8 +33,8 @@ class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     * `ready`: healthy at the desired version, or done.
     """
 
-    wanted: int
-    coming: int
+    desired: int
+    pending: int
     starting: int
     running: int
     healthy: int
@@ -69,8 +69,8 @@ def count_service_tasks(view: View, service: Service) -> TaskCounts:
 
     ready = 0 if job else count("running", current, *(version for version in past if is_acceptable(version)))
     return TaskCounts(
-        wanted=total,
-        coming=pending,
+        desired=total,
+        pending=pending,
         starting=starting,
         running=healthy + unhealthy,
         healthy=healthy,

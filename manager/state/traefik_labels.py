@@ -19,14 +19,14 @@ from manager.store.base import Put, View
 
 def apply_traefik_setting(view: View, spec: ServiceSpec) -> ServiceSpec:
     """Return `spec` with its `traefik` flag derived from the current setting."""
-    return _with_traefik_flag(spec, count=any(cluster.web.traefik for cluster in view.all(Cluster)))
+    return _with_traefik_flag(spec, enabled=any(cluster.web.traefik for cluster in view.all(Cluster)))
 
 
-def traefik_setting_updates(view: View, *, count: bool) -> Iterator[Put]:
+def traefik_setting_updates(view: View, *, enabled: bool) -> Iterator[Put]:
     """Yield the service updates that result from changing the setting to `enabled`."""
     for service in view.all(Service):
-        spec, previous = _with_traefik_flag(service.spec, count=count), service.previous_spec
-        previous = previous and _with_traefik_flag(previous, count=count)
+        spec, previous = _with_traefik_flag(service.spec, enabled=enabled), service.previous_spec
+        previous = previous and _with_traefik_flag(previous, enabled=enabled)
         if (spec, previous) != (service.spec, service.previous_spec):
             changed = replace(service, spec=spec) if is_job(service) else apply_service_spec(service, spec)
             yield Put(replace(changed, previous_spec=previous, stopped=service.stopped))
@@ -37,11 +37,11 @@ def traefik_label_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
     if apply_traefik_setting(view, spec).traefik:
         routes = traefik_routes(spec)
         yield from routes.notes
-        if routes.notes and not routes.addresses:
+        if routes.notes and not routes.routes:
             yield "no routes were created from its Traefik labels"
 
 
-def _with_traefik_flag(spec: ServiceSpec, *, count: bool) -> ServiceSpec:
+def _with_traefik_flag(spec: ServiceSpec, *, enabled: bool) -> ServiceSpec:
     container = spec.task_template.container_spec
     labels = (*spec.labels, *(container.labels if container else ()))
-    return replace(spec, traefik=count and any(map(is_traefik_label, labels)))
+    return replace(spec, traefik=enabled and any(map(is_traefik_label, labels)))

@@ -41,7 +41,7 @@ def revoke_credential(user: User, digest: bytes, now: datetime) -> User:
 
 def prune_sessions(user: User, now: datetime) -> User:
     """Return the user without the sessions that have expired or whose source credential is no longer valid."""
-    valid = {cred.digest for _, cred in iter_credentials(user) if cred.until > now}
+    valid = {cred.digest for _, cred in iter_credentials(user) if cred.expires_at > now}
     return replace(
         user,
         tokens=[
@@ -55,8 +55,16 @@ def prune_sessions(user: User, now: datetime) -> User:
 def new_dashboard_token(source: Credential, digest: bytes, now: datetime) -> Token:
     """Create the token of a dashboard session that signed in with `source`."""
     name = source.name if isinstance(source, Token) else ""
-    until = min(now + SESSION_LIFETIME, source.until)
-    return Token(digest=digest, until=until, used=now, name=name, kind=DASHBOARD, created_at=now, source=source.digest)
+    until = min(now + SESSION_LIFETIME, source.expires_at)
+    return Token(
+        digest=digest,
+        expires_at=until,
+        last_used_at=now,
+        name=name,
+        kind=DASHBOARD,
+        created_at=now,
+        source=source.digest,
+    )
 
 
 def with_session(user: User, new_session: Token, now: datetime) -> User:
@@ -64,7 +72,7 @@ def with_session(user: User, new_session: Token, now: datetime) -> User:
     user = prune_sessions(user, now)
     others = user.tokens
     if len(others) >= MAX_TOKENS and (sessions := [token for token in others if token.kind != TOKEN]):
-        oldest = min(sessions, key=lambda session: session.used)
+        oldest = min(sessions, key=lambda session: session.last_used_at)
         others = [token for token in others if token is not oldest]
     return replace(user, tokens=[*others, new_session])
 
@@ -73,12 +81,12 @@ def record_credential_use(user: User, digests: Collection[bytes], now: datetime)
     """Update the last-use time of the given credentials. Return `user` itself if they were all recorded recently."""
 
     def mark_used(cred: C) -> C:
-        if cred.digest not in digests or now - cred.used < USE_RECORD_INTERVAL / 2:
+        if cred.digest not in digests or now - cred.last_used_at < USE_RECORD_INTERVAL / 2:
             return cred
-        until = cred.until
+        until = cred.expires_at
         if isinstance(cred, Token) and cred.kind == DASHBOARD and (source := find_credential(user, cred.source)):
-            until = max(until, min(now + SESSION_LIFETIME, source.until))
-        return replace(cred, used=now, until=until)
+            until = max(until, min(now + SESSION_LIFETIME, source.expires_at))
+        return replace(cred, last_used_at=now, expires_at=until)
 
     token, certificate = (item and mark_used(item) for item in (user.token, user.certificate))
     tokens = [mark_used(item) for item in user.tokens]

@@ -31,17 +31,17 @@ class Vault:
         self,
         key: bytes,
         others: Iterable[bytes] = (),
-        present: Callable[[], str] = str,
-        known: dict[str, bytes] | None = None,
+        current_digest: Callable[[], str] = str,
+        shared_keys: dict[str, bytes] | None = None,
     ) -> None:
-        self._keys = {} if known is None else known
+        self._keys = {} if shared_keys is None else shared_keys
         self._ciphers: dict[bytes, AESGCM] = {}
-        self._current_digest = present
+        self._current_digest = current_digest
         self.add_keys(key, *others)
 
     def with_key_selector(self, selector: Callable[[], str]) -> Vault:
         """Return a vault that selects its current key with `selector` and shares all keys, including future ones, with this vault."""
-        return Vault(b"", present=selector, known=self._keys)
+        return Vault(b"", current_digest=selector, shared_keys=self._keys)
 
     def add_keys(self, *keys: bytes) -> None:
         self._keys |= {

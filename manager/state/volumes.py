@@ -1,7 +1,7 @@
 """Tracks which node holds the data of each volume.
 
 A task with pinned volumes, such as one started by `shoal up`, runs on their primary node and waits for that node. Other tasks can
-run anywhere. A placement (`VolumeHome`) is recorded when the first task that mounts the volume is assigned. Until then, the
+run anywhere. A placement (`VolumePlacement`) is recorded when the first task that mounts the volume is assigned. Until then, the
 volume is assumed to be on the nodes that report it. manager/loops/volume_failover.py handles failover and moves.
 """
 
@@ -15,7 +15,17 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.ids import object_id
-from common.model import Cluster, Node, Service, Task, TaskSpec, TaskState, VolumeHome, VolumeHomeSpec, VolumeState
+from common.model import (
+    Cluster,
+    Node,
+    Service,
+    Task,
+    TaskSpec,
+    TaskState,
+    VolumePlacement,
+    VolumePlacementSpec,
+    VolumeState,
+)
 from common.model.base import EPOCH
 from common.model.shared import Mount
 from common.specs.volume_labels import SLOT_TEMPLATE, parse_placement_spec, placement_labels
@@ -92,7 +102,9 @@ def _is_pinned(view: View, service: Service, mount: Mount) -> bool:
         return False
     labels = mount.volume_options and placement_labels(mount.volume_options.labels)
     return (
-        COMPOSE_MODE_LABEL in service.spec.labels or bool(labels) or any(cluster.homes for cluster in view.all(Cluster))
+        COMPOSE_MODE_LABEL in service.spec.labels
+        or bool(labels)
+        or any(cluster.places_all_volumes for cluster in view.all(Cluster))
     )
 
 
@@ -105,7 +117,7 @@ def pinned_volume_users(view: View, name: str) -> Iterator[tuple[Service, Mount]
                 yield service, mount
 
 
-def colocated_volumes(view: View, placement: VolumeHome) -> list[VolumeHome]:
+def colocated_volumes(view: View, placement: VolumePlacement) -> list[VolumePlacement]:
     """Return the placements that must share a node with `placement` because tasks mount them together.
 
     The list includes `placement`, and is identical for every volume in it.
@@ -138,8 +150,8 @@ def _slot_volume_names(view: View, service: Service, slot: str) -> set[str]:
     return {SLOT_TEMPLATE.sub(index, source) for source in sources for index in slots}
 
 
-def is_primary_available(view: View, placement: VolumeHome) -> bool:
-    return is_node_ready(view, placement.node_id) and _primary_has_volume(view, placement)
+def is_primary_available(view: View, placement: VolumePlacement) -> bool:
+    return is_node_ready(view, placement.primary) and _primary_has_volume(view, placement)
 
 
 def _source_matches(source: str, name: str) -> bool:
@@ -157,7 +169,7 @@ def volumes_matching_source(view: View, source: str) -> set[str]:
     reported = (name for node in view.all(Node) for name in node.description.volumes or ())
     return {
         name
-        for name in (*reported, *(placement.spec.name for placement in view.all(VolumeHome)))
+        for name in (*reported, *(placement.spec.name for placement in view.all(VolumePlacement)))
         if _source_matches(source, name)
     }
 
@@ -172,7 +184,7 @@ def _slot_name_pattern(source: str) -> re.Pattern[str] | None:
     return re.compile(rf"{first}(\d+){tail}")
 
 
-def desired_placement_spec(view: View, name: str) -> VolumeHomeSpec | None:
+def desired_placement_spec(view: View, name: str) -> VolumePlacementSpec | None:
     """Merge the placement specs of the services that mount the volume; the first wins a conflict. Return None if no service does."""
     labels: dict[str, str] = {}
     mounts = [mount for _, mount in pinned_volume_users(view, name)]
@@ -181,7 +193,7 @@ def desired_placement_spec(view: View, name: str) -> VolumeHomeSpec | None:
     try:
         return parse_placement_spec(name, labels) if mounts else None
     except ValueError:  # the service predates these labels
-        return VolumeHomeSpec(name=name)
+        return VolumePlacementSpec(name=name)
 
 
 def nodes_with_volume(view: View, name: str, service_id: str) -> frozenset[str]:
@@ -195,7 +207,7 @@ def nodes_with_volume(view: View, name: str, service_id: str) -> frozenset[str]:
     if placement is not None and placement.released:
         return frozenset()
     if placement is not None and (has_replica(view, placement) or _primary_has_volume(view, placement)):
-        return frozenset((placement.node_id,))
+        return frozenset((placement.primary,))
     node_ids = frozenset(node.id for node in view.find(Node, "volume", name))
     recent = (task.node_id for task in view.latest(Task, "service", service_id) if task.node_id in node_ids)
     return frozenset((latest,)) if len(node_ids) > 1 and (latest := next(recent, "")) else node_ids
@@ -208,18 +220,20 @@ def slot_has_data(view: View, service: Service, task: Task) -> bool:
     )
 
 
-def has_replica(view: View, placement: VolumeHome) -> bool:
+def has_replica(view: View, placement: VolumePlacement) -> bool:
     """Return whether another node has a replica, in which case the volume must not be recreated empty."""
     return any(
-        state.taken != EPOCH and view.get(Node, id) for id, state in placement.states.items() if id != placement.node_id
+        state.taken_at != EPOCH and view.get(Node, id)
+        for id, state in placement.states.items()
+        if id != placement.primary
     )
 
 
-def _primary_has_volume(view: View, placement: VolumeHome) -> bool:
-    node, name = view.get(Node, placement.node_id), placement.spec.name
-    state = placement.states.get(placement.node_id)  # a replica awaiting promotion is not reported as a volume yet
+def _primary_has_volume(view: View, placement: VolumePlacement) -> bool:
+    node, name = view.get(Node, placement.primary), placement.spec.name
+    state = placement.states.get(placement.primary)  # a replica awaiting promotion is not reported as a volume yet
     return node is not None and (
-        bool(state and state.number) or _may_have_volume(node, name) or _has_task_using_volume(view, node, name)
+        bool(state and state.epoch) or _may_have_volume(node, name) or _has_task_using_volume(view, node, name)
     )
 
 
@@ -227,18 +241,20 @@ def explain_volume_pinning(view: View, name: str, ids: Iterable[str]) -> str:
     """Explain why a task cannot run elsewhere, as in "volume data is on node db1, which is down"."""
     placement = find_placement(view, name)
     if placement is not None and placement.closed:
-        return f"volume {name} is moving to {describe_nodes(view, (placement.moving,))}"
-    if placement is not None and has_replica(view, placement) and view.get(Node, placement.node_id) is None:
+        return f"volume {name} is moving to {describe_nodes(view, (placement.move_target,))}"
+    if placement is not None and has_replica(view, placement) and view.get(Node, placement.primary) is None:
         return f"volume {name} was on a removed node and will fail over to a replica shortly"
     return f"volume {name} is on {describe_nodes(view, ids)}{_describe_failover(view, placement) if placement else ''}"
 
 
-def _describe_failover(view: View, placement: VolumeHome) -> str:
+def _describe_failover(view: View, placement: VolumePlacement) -> str:
     """Describe the failover that follows if the primary stays unreachable, or return ""."""
-    replacement = "a replica" if has_replica(view, placement) else "an empty volume" if placement.spec.anew else ""
+    replacement = (
+        "a replica" if has_replica(view, placement) else "an empty volume" if placement.spec.reprovision else ""
+    )
     return (
-        f", and will fail over to {replacement} after {placement.spec.after // 10**9}s"
-        if replacement and not is_node_ready(view, placement.node_id)
+        f", and will fail over to {replacement} after {placement.spec.failover_after // 10**9}s"
+        if replacement and not is_node_ready(view, placement.primary)
         else ""
     )
 
@@ -282,21 +298,21 @@ def describe_nodes(view: View, ids: Iterable[str]) -> str:
     return f"node{'s' if len(nodes) > 1 else ''} {', '.join(map(node_name, nodes))}{suffix}"
 
 
-def find_placement(view: View, name: str) -> VolumeHome | None:
-    return next(iter(view.find(VolumeHome, "name", name)), None)
+def find_placement(view: View, name: str) -> VolumePlacement | None:
+    return next(iter(view.find(VolumePlacement, "name", name)), None)
 
 
-def assign_primary(view: View, name: str, node_id: str) -> VolumeHome | None:
+def assign_primary(view: View, name: str, node_id: str) -> VolumePlacement | None:
     """Return the placement that makes `node_id` the volume's primary, or None if it already is."""
     before = find_placement(view, name)
     if before is None:
-        return VolumeHome(
-            id=object_id(), spec=desired_placement_spec(view, name) or VolumeHomeSpec(name=name), node_id=node_id
+        return VolumePlacement(
+            id=object_id(), spec=desired_placement_spec(view, name) or VolumePlacementSpec(name=name), primary=node_id
         )
-    if before.node_id == node_id:
+    if before.primary == node_id:
         return None
-    states = {before.node_id: VolumeState(number=before.number), **before.states} if before.released else before.states
-    return replace(before, node_id=node_id, number=before.number + 1, released=False, states=states)
+    states = {before.primary: VolumeState(epoch=before.epoch), **before.states} if before.released else before.states
+    return replace(before, primary=node_id, epoch=before.epoch + 1, released=False, states=states)
 
 
 def awaits_volume_move(view: View, service: Service, task: Task) -> bool:
@@ -305,7 +321,7 @@ def awaits_volume_move(view: View, service: Service, task: Task) -> bool:
     placements = (
         find_placement(view, name) for name in (pinned_volume_names(view, service, task, spec) if spec else ())
     )
-    return any(placement.moving and placement.node_id == task.node_id for placement in placements if placement)
+    return any(placement.move_target and placement.primary == task.node_id for placement in placements if placement)
 
 
 def _may_have_volume(node: Node, name: str) -> bool:

@@ -15,11 +15,11 @@ import msgspec
 from common.model import (
     BackupTarget,
     Cluster,
+    ClusterCredentials,
     Config,
     Network,
     Node,
     Receiver,
-    RegistryAccount,
     RegistryBlob,
     RegistryContent,
     RegistryManifest,
@@ -30,13 +30,13 @@ from common.model import (
     Task,
     User,
     Volume,
-    VolumeHome,
+    VolumePlacement,
     WebCertificate,
 )
 from manager.store.audit_trail import AuditEntry
 
 RegistryObject = RegistryTag | RegistryManifest | RegistryBlob | RegistryContent
-ExtensionObject = Stack | User | Receiver | WebCertificate | VolumeHome | BackupTarget | RegistryAccount
+ExtensionObject = Stack | User | Receiver | WebCertificate | VolumePlacement | BackupTarget | ClusterCredentials
 StoredObject = Cluster | Node | Service | Task | Network | Volume | Secret | Config | ExtensionObject | RegistryObject
 KINDS: tuple[type, ...] = get_args(StoredObject)
 T = TypeVar(
@@ -53,9 +53,9 @@ T = TypeVar(
     User,
     Receiver,
     WebCertificate,
-    VolumeHome,
+    VolumePlacement,
     BackupTarget,
-    RegistryAccount,
+    ClusterCredentials,
     RegistryTag,
     RegistryManifest,
     RegistryBlob,
@@ -119,7 +119,7 @@ class View(Protocol):
 
         The indices of each kind are:
 
-        * All except Task and the Registry* kinds below: "name" (case-insensitive, except for VolumeHome).
+        * All except Task and the Registry* kinds below: "name" (case-insensitive, except for VolumePlacement).
         * Node: "hostname", "state", "volume" (names of its volumes), "taken" (published ports that other processes hold, as
           "80/tcp").
         * Task: "service", "node", "slot", "desired" and "state" (TaskState values), "phase" (see `phase_keys`). A slot key is
@@ -136,7 +136,7 @@ class View(Protocol):
           these keys.
         * RegistryManifest and RegistryBlob: "digest", "content".
         * RegistryContent: "node" (desired and actual holders), "count" (number of desired holders).
-        * VolumeHome: "node" (nodes that have, had or will have the data), "short" ("true" if replicas are missing).
+        * VolumePlacement: "node" (nodes that have, had or will have the data), "short" ("true" if replicas are missing).
         """
 
     def latest(self, kind: type[T], index: str, key: str) -> Iterator[T]:

@@ -44,7 +44,7 @@ class _Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class _Snapshot(SnapshotOutline, frozen=True, array_like=True, gc=False):
-    left: tuple[int, StoreMove] | None = None
+    migration: tuple[int, StoreMove] | None = None
     trail: Sequence[AuditEntry] = ()
 
 
@@ -86,14 +86,14 @@ class Snapshot(NamedTuple):
 
     revision: int
     objects: list[tuple[StoredObject, bytes]]
-    left: tuple[int, StoreMove] | None
+    migration: tuple[int, StoreMove] | None
     trail: Sequence[AuditEntry]
 
 
 def decode_snapshot(data: bytes) -> Snapshot:
     snapshot = _decode_snapshot(data)
     objects = [(_lookup_kind(_DECODERS, kind)(raw), bytes(raw)) for kind, raw in snapshot.objects]
-    return Snapshot(snapshot.revision, objects, snapshot.left, snapshot.trail)
+    return Snapshot(snapshot.revision, objects, snapshot.migration, snapshot.trail)
 
 
 def _encode_object(object: StoredObject, unknown: UnknownFields) -> tuple[str, msgspec.Raw]:

@@ -27,7 +27,7 @@ from common.model import (
     Task,
     TaskSpec,
     TaskState,
-    VolumeHome,
+    VolumePlacement,
 )
 from common.model.registry import repository_object_id
 from common.web.service_routes import explicit_routes, route_file_ids
@@ -53,7 +53,7 @@ _UNNAMED_KINDS = (Task, RegistryTag, RegistryManifest, RegistryBlob, RegistryCon
 def normalized_name(object: Any) -> str:
     """Return the name used for comparisons: unchanged for volumes, lowercase for everything else."""
     name = object_name(object)
-    return name if isinstance(object, VolumeHome) else name.lower()
+    return name if isinstance(object, VolumePlacement) else name.lower()
 
 
 def object_name(object: Any) -> str:
@@ -106,9 +106,9 @@ def task_phases(task: Task) -> Iterable[str]:
         return ()
     if state is TaskState.RUNNING:
         phase = "running" if task.status.healthy else "unhealthy"
-        return (phase, "again") if task.tries else (phase,)
+        return (phase, "again") if task.consecutive_restarts else (phase,)
     phase = "starting" if state is TaskState.STARTING and not task.status.healthy else "coming"
-    return (phase, "late") if task.status.err or task.tries else (phase,)
+    return (phase, "late") if task.status.err or task.consecutive_restarts else (phase,)
 
 
 _TERMINAL_PHASES = {TaskState.COMPLETE: ("complete",), TaskState.FAILED: ("failed",), TaskState.REJECTED: ("failed",)}
@@ -176,9 +176,11 @@ def _volume_keys(service: Service) -> Iterable[str]:
     return dict.fromkeys(TEMPLATE_KEY if TEMPLATE_KEY in source else source for source in sources if source)
 
 
-def placement_node_ids(placement: VolumeHome) -> Iterable[str]:
+def placement_node_ids(placement: VolumePlacement) -> Iterable[str]:
     """Return the IDs of the nodes that have, had or will have the volume's data."""
-    return dict.fromkeys(filter(None, (placement.node_id, *placement.copies, placement.moving, *placement.states)))
+    return dict.fromkeys(
+        filter(None, (placement.primary, *placement.replicas, placement.move_target, *placement.states))
+    )
 
 
 def _retained_file_ids(service: Service) -> Iterable[str]:
@@ -208,8 +210,8 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
         "state": _index_on("status.state")(lambda node: (node.status.state,)),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
-        "network": _index_on("guests", "attachments")(
-            lambda node: dict.fromkeys(place.network_id for place in (*node.guests, *node.attachments))
+        "network": _index_on("attached_containers", "attachments")(
+            lambda node: dict.fromkeys(entry.network_id for entry in (*node.attached_containers, *node.attachments))
         ),
     },
     Service: {
@@ -230,10 +232,10 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
             lambda service: dict.fromkeys(address.host_path for address in explicit_routes(service.spec))
         ),
     },
-    VolumeHome: {
-        "node": _index_on("node_id", "copies", "moving", "states")(placement_node_ids),
-        "short": _index_on("spec.copies", "copies")(
-            lambda home: ("true",) if len(home.copies) < home.spec.copies else ()
+    VolumePlacement: {
+        "node": _index_on("primary", "replicas", "move_target", "states")(placement_node_ids),
+        "short": _index_on("spec.copies", "replicas")(
+            lambda placement: ("true",) if len(placement.replicas) < placement.spec.copies else ()
         ),
     },
     Secret: {"pending_delete": _PENDING_DELETE_INDEX},
@@ -269,8 +271,10 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
     },
     RegistryBlob: {"repository": _REPOSITORY_INDEX, "digest": _DIGEST_INDEX, "content": _CONTENT_INDEX},
     RegistryContent: {
-        "node": _index_on("wanted", "holders")(lambda content: dict.fromkeys((*content.wanted, *content.holders))),
-        "count": _index_on("wanted")(lambda content: (str(len(content.wanted)),)),
+        "node": _index_on("assigned_nodes", "holders")(
+            lambda content: dict.fromkeys((*content.assigned_nodes, *content.holders))
+        ),
+        "count": _index_on("assigned_nodes")(lambda content: (str(len(content.assigned_nodes)),)),
     },
 }
 

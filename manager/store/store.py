@@ -62,7 +62,7 @@ class StateMachine:
         except VersionConflict as conflict:
             return conflict
         for edit in transaction.edits:
-            self.unknown_fields.capture((stored_name(edit.kind), edit.id), edit.received, edit.object)
+            self.unknown_fields.capture((stored_name(edit.kind), edit.id), edit.encoded, edit.object)
         self.audit_trail.expire(transaction.at)
         if transaction.record:
             self.audit_trail.add(AuditEntry(index, transaction.at, transaction.record))

@@ -28,7 +28,7 @@ class Edit(msgspec.Struct, frozen=True, gc=False):
     id: str
     version: int
     object: StoredObject | None
-    received: bytes = b""
+    encoded: bytes = b""
 
 
 class Transaction(msgspec.Struct, frozen=True, gc=False):

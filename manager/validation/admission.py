@@ -64,7 +64,7 @@ def _supports_in_place_update(view: View, service: Service) -> bool:
         return False
     node_ids = {task.node_id for task in view.find(Task, "service", service.id) if should_run(task) and task.node_id}
     nodes = [node for node in view.all(Node) if node.id in node_ids or node.spec.role == "manager"]
-    return all(ON_CHANGE in node.description.task_fields for node in nodes)
+    return all(ON_CHANGE in node.description.features for node in nodes)
 
 
 def advance_job_iteration(view: View, before: Service, after: Service) -> Service:
@@ -130,7 +130,7 @@ def check_service_limits(view: View, spec: ServiceSpec, service_id: str = "") ->
     others = sum(_max_tasks(service.spec, nodes) for service in view.all(Service) if service.id != service_id)
     others_text = f" in addition to the {others} of other services" if others else ""
     description = f"service {spec.name} requests {tasks} tasks{others_text} in a cluster of {nodes} node{'s' if nodes > 1 else ''}"
-    limits.check_limit("tasks_per_node", tasks + others, description, times=max(nodes, 1))
+    limits.check_limit("tasks_per_node", tasks + others, description, multiplier=max(nodes, 1))
 
 
 def _count_volumes(spec: ServiceSpec) -> int:

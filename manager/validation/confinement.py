@@ -171,7 +171,7 @@ class _ConfinementPolicy:
     def _check_container_access(self, before: Service, after: Service) -> None:
         """Raise Forbidden if a setting outside the template would act inside a container that the user cannot enter."""
         template = after.spec.task_template
-        if any(run.args is not None and run.number > current_iteration(before) for run in list_runs(after)):
+        if any(run.args is not None and run.iteration > current_iteration(before) for run in list_runs(after)):
             for reason in self.template_violations(template):
                 raise self._forbidden_error(after, f"{reason}, so only an admin can override its arguments")
         old, new = before.spec.autoscale or Autoscale(), after.spec.autoscale or Autoscale()

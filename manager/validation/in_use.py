@@ -48,7 +48,7 @@ def is_network_unused(view: View, network: Network) -> bool:
 def attached_containers(view: View, network: Network) -> Iterator[tuple[Node, str]]:
     """Yield (node, container ID) for each standalone container attached to the network."""
     for node in view.find(Node, "network", network.id):
-        for guest in node.guests:
+        for guest in node.attached_containers:
             if guest.network_id == network.id:
                 yield node, guest.container_id
 

@@ -188,7 +188,7 @@ def _check_static_ip(spec: ServiceSpec, network: Network, address: str) -> None:
         raise InvalidArgument(f"invalid address {address}: not within any subnet of network {network.spec.name}")
 
 
-def reserved_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, str]]:
+def reserved_ports(view: View, *, wireguard_enabled: bool) -> Iterator[tuple[str, int, str]]:
     """Yield (protocol, port, purpose) for each port that the cluster itself uses."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None or cluster.implicit:
@@ -197,10 +197,10 @@ def reserved_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, st
     for node in view.all(Node):
         name = node_name(node)
         manager = node.manager_status.addr if node.manager_status else ""
-        for address, purpose in ((manager, "the manager"), (node.description.peers, "image distribution")):
+        for address, purpose in ((manager, "the manager"), (node.description.peer_address, "image distribution")):
             if (port := address.rpartition(":")[2]).isdigit():
                 yield "tcp", int(port), f"{purpose} on node {name}"
-        if encrypts and (wireguard := node.description.wireguard):
+        if wireguard_enabled and (wireguard := node.description.wireguard):
             yield "udp", wireguard.port, f"WireGuard on node {name}"
 
 
@@ -211,7 +211,7 @@ def check_published_ports(view: View, spec: ServiceSpec, service_id: str = "") -
     if not requested:
         return
     for protocol, number, purpose in reserved_ports(
-        view, encrypts=any(network.encrypted for network in view.all(Network))
+        view, wireguard_enabled=any(network.encrypted for network in view.all(Network))
     ):
         if f"{number}/{protocol}" in requested:
             raise InvalidArgument(f"port '{number}/{protocol}' is already in use by the cluster for {purpose}")

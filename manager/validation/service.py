@@ -151,7 +151,7 @@ def _check_canary(spec: ServiceSpec) -> None:
         raise InvalidArgument("invalid service mode: jobs do not support canary updates")
     if not spec.canary.tasks:
         raise InvalidArgument("update-then requires update-canary, the number of tasks to update first")
-    if spec.canary.quiet < 0:
+    if spec.canary.quiet_period < 0:
         raise InvalidArgument("update-then cannot be negative")
 
 

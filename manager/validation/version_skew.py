@@ -10,13 +10,13 @@ from common.errors import Conflict
 from common.model import (
     BackupTarget,
     Cluster,
+    ClusterCredentials,
     Node,
     Receiver,
-    RegistryAccount,
     Service,
     Stack,
     User,
-    VolumeHome,
+    VolumePlacement,
     WebCertificate,
 )
 from common.model.feature_gates import (
@@ -41,17 +41,17 @@ class GatedKind(NamedTuple):
     """An object kind that older releases lack. Managers advertise `feature` (common/model/feature_gates.py) if they have it."""
 
     kind: type[Any]
-    field: str
-    what: str
+    feature: str
+    label: str
 
 
 GATED_KINDS = (
     GatedKind(Stack, CONTAINER_EXTENSIONS[0], "stack revisions"),
-    GatedKind(VolumeHome, VOLUME_PLACEMENTS, "volume placements"),
+    GatedKind(VolumePlacement, VOLUME_PLACEMENTS, "volume placements"),
     GatedKind(User, USERS, "users"),
     GatedKind(Receiver, RECEIVERS, "notification receivers"),
     GatedKind(BackupTarget, BACKUP_TARGETS, "backup targets"),
-    GatedKind(RegistryAccount, REGISTRY_CREDENTIALS, "registry credentials"),
+    GatedKind(ClusterCredentials, REGISTRY_CREDENTIALS, "registry credentials"),
     GatedKind(WebCertificate, WEB, "web certificates"),
 )
 _GATED_SERVICE_FEATURES = (
@@ -68,7 +68,7 @@ def find_outdated_manager(view: View, field: str) -> str:
     version, when it relays a newer one's description, so managers on the current version are named last.
     """
     managers = (node.description for node in view.all(Node) if node.spec.role == "manager")
-    older = [m for m in managers if m.engine.engine_version and field not in m.task_fields]
+    older = [m for m in managers if m.engine.engine_version and field not in m.features]
     return min(older, key=lambda m: m.engine.engine_version == NODE_VERSION).hostname if older else ""
 
 
@@ -93,7 +93,7 @@ def describe_ignored_settings(view: View, features: Collection[str]) -> str:
     for field, label, uses in _GATED_SERVICE_FEATURES:
         if field not in features and (names := [item.spec.name for item in view.all(Service) if uses(item.spec)]):
             parts.append(f"{label} ({summarize_names(names)})")
-    if REBALANCING not in features and any(item.rebalances or item.rebalancing for item in view.all(Cluster)):
+    if REBALANCING not in features and any(item.auto_rebalance or item.rebalancing_since for item in view.all(Cluster)):
         parts.append("rebalancing (swarm update --rebalance)")
     return " and ".join(parts)
 

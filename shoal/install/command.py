@@ -30,8 +30,8 @@ def main(argv: Sequence[str]) -> int:
         if os.geteuid() != 0:
             raise ShoalError("setup must run as root")
         for step in plan:
-            _print_line(f"+ {step.text}")
-            step.do()
+            _print_line(f"+ {step.description}")
+            step.run()
     except (ShoalError, OSError) as error:
         sys.stderr.write(f"shoald: {error}\n")
         return 1
@@ -76,7 +76,7 @@ def _print_plan(plan: Sequence[steps.SetupStep], *, remove: bool) -> None:
             f"No changes were made. Run `{steps.shoald_path()} setup {'--remove ' if remove else ''}--yes` as root to apply these steps:"
         )
         for step in plan:
-            _print_line(f"  {step.text}")
+            _print_line(f"  {step.description}")
     else:
         _print_line("Nothing to do.")
     if not remove and not steps.SYSTEMD_RUN_DIR.is_dir():

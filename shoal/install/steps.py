@@ -28,8 +28,8 @@ _PACKAGE_PROGRESS = re.compile(r"(?:\[ *\d+/\d+\])? *(?:Setting up|Installing *:
 
 
 class SetupStep(NamedTuple):
-    text: str
-    do: Callable[[], object]
+    description: str
+    run: Callable[[], object]
 
 
 def plan_install() -> Iterator[SetupStep]:
@@ -76,19 +76,19 @@ def _kernel_limit_steps() -> Iterator[SetupStep]:
     current = SYSCTL_FILE.read_text() if SYSCTL_FILE.exists() else ""
     low = [limit for limit in kernel_limits.KERNEL_LIMITS if limit.is_low()]
     text = "".join(
-        f"{limit.name} = {limit.least}\n"
+        f"{limit.name} = {limit.minimum}\n"
         for limit in kernel_limits.KERNEL_LIMITS
         if limit in low or limit.name in current
     )
     if text != current:
         yield SetupStep(f"write {SYSCTL_FILE}", lambda: _write(SYSCTL_FILE, text))
     for limit in low:
-        yield SetupStep(f"sysctl {limit.name}={limit.least}", partial(_set_sysctl, limit))
+        yield SetupStep(f"sysctl {limit.name}={limit.minimum}", partial(_set_sysctl, limit))
 
 
 def _set_sysctl(limit: kernel_limits.KernelLimit) -> None:
     try:
-        limit.path.write_text(str(limit.least))
+        limit.path.write_text(str(limit.minimum))
     except OSError as error:  # a container that runs systemd
         sys.stdout.write(f"  skipped: {error.strerror}\n")
 
@@ -124,7 +124,7 @@ def _package_manager_step(*command: str) -> SetupStep:
 
     def run_step() -> None:
         output = []
-        with _spawn(command, shown=False) as process:
+        with _spawn(command, show_output=False) as process:
             for line in process.stdout or ():
                 output.append(line)
                 if package := _PACKAGE_PROGRESS.match(line):
@@ -137,8 +137,8 @@ def _package_manager_step(*command: str) -> SetupStep:
     return SetupStep(" ".join(command), run_step)
 
 
-def _spawn(command: Sequence[str], *, shown: bool = True) -> subprocess.Popen[str]:
-    out, err = (None, None) if shown else (subprocess.PIPE, subprocess.STDOUT)
+def _spawn(command: Sequence[str], *, show_output: bool = True) -> subprocess.Popen[str]:
+    out, err = (None, None) if show_output else (subprocess.PIPE, subprocess.STDOUT)
     env = {**os.environ, "LC_ALL": "C"}
     try:
         return subprocess.Popen(

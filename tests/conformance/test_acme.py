@@ -209,8 +209,8 @@ async def test_new_leader_resumes_pending_order(
         assert done is not None
         assert certificate_dns_names(done.chain) == ["shop.example.com"]
         assert b"PRIVATE KEY" in context.vault.unseal(done.id, done.sealed_key)
-        assert (done.order, done.trouble) == (b"", "")
-        assert done.since < done.renew_at < done.until
+        assert (done.order, done.error) == (b"", "")
+        assert done.not_before < done.renew_at < done.not_after
 
 
 async def test_ca_error_is_recorded_and_retry_is_scheduled(
@@ -220,11 +220,11 @@ async def test_ca_error_is_recorded_and_retry_is_scheduled(
     monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
     web.thumbprint = "another"
     async with configured_manager(server) as context, running_certifier(context):
-        await eventually(lambda: bool((one := stored_certificate(context)) and one.trouble))
+        await eventually(lambda: bool((one := stored_certificate(context)) and one.error))
         failed = stored_certificate(context)
         assert failed is not None
-        assert failed.trouble.startswith("shop.example.com could not be proved: ")
-        assert failed.next_try > context.store.view().now
+        assert failed.error.startswith("shop.example.com could not be proved: ")
+        assert failed.retry_at > context.store.view().now
 
 
 def test_dns_hook_adds_and_removes_challenge_records(account: AcmeAccount, server: Pebble, tmp_path: Path) -> None:
@@ -301,5 +301,5 @@ async def test_renewal_information_triggers_early_renewal(
         monkeypatch.setattr(acme_client, "suggested_renewal_time", lambda *_: context.store.view().now)
         async with running_certifier(context):
             await eventually(
-                lambda: bool((one := stored_certificate(context)) and one.since > first.since), timeout=300
+                lambda: bool((one := stored_certificate(context)) and one.not_before > first.not_before), timeout=300
             )

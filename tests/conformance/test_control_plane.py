@@ -66,7 +66,7 @@ class FakeNetworks:
     def attached_containers(self) -> list[str]:
         return []
 
-    async def ensure_network(self, network: Any, *, patient: bool = False) -> None:
+    async def ensure_network(self, network: Any, *, wait: bool = False) -> None:
         self.known.add(network.id)
 
     async def remove_unused(self, needed: Any) -> None:

@@ -25,8 +25,8 @@ from common.model import (
     Task,
     TaskState,
     TaskStatus,
-    VolumeHome,
-    VolumeHomeSpec,
+    VolumePlacement,
+    VolumePlacementSpec,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import DispatcherConfig, EngineDescription, ManagerStatus, RootCA, TLSInfo
@@ -66,7 +66,7 @@ class ScriptedWorker:
 
     async def hello(self, node_id: str = "n1", digest: str = "", knows: Sequence[str] = ()) -> wire.FromManager:
         """Perform the handshake and return the first message after the welcome."""
-        description = NodeDescription(hostname="box", task_fields=[*knows])
+        description = NodeDescription(hostname="box", features=[*knows])
         await self.send(wire.Hello(node_id=node_id, description=description, digest=digest))
         assert isinstance(await self.receive(), wire.Welcome)
         return await self.receive()
@@ -197,7 +197,7 @@ async def test_report_updates_node_description(world: DispatcherHarness) -> None
     async with world.peer() as peer:
         await peer.hello()
         await eventually(lambda: bool(world.store.view().find(Node, "hostname", "box")))
-        await peer.send(wire.Report(description=NodeDescription(hostname="renamed")))
+        await peer.send(wire.DescriptionUpdate(description=NodeDescription(hostname="renamed")))
         await eventually(lambda: bool(world.store.view().find(Node, "hostname", "renamed")))
 
 
@@ -205,8 +205,8 @@ async def test_heartbeats_are_acknowledged(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
         for _ in range(3):
-            await peer.send(wire.Beat())
-            assert await peer.receive() == wire.Beat()
+            await peer.send(wire.Heartbeat())
+            assert await peer.receive() == wire.Heartbeat()
 
 
 async def test_shorter_heartbeat_period_is_sent_immediately(world: DispatcherHarness) -> None:
@@ -215,9 +215,9 @@ async def test_shorter_heartbeat_period_is_sent_immediately(world: DispatcherHar
         await eventually(lambda: bool(world.store.view().find(Node, "hostname", "box")))
         spec = ClusterSpec(dispatcher=DispatcherConfig(heartbeat_period=SECOND))
         await world.store.commit([Put(Cluster(id="c", spec=spec))])
-        assert await peer.receive() == wire.Beat(heartbeat=pytest.approx(0.2), silence=pytest.approx(0.44))
-        await peer.send(wire.Beat())
-        assert await peer.receive() == wire.Beat()
+        assert await peer.receive() == wire.Heartbeat(heartbeat=pytest.approx(0.2), silence_timeout=pytest.approx(0.44))
+        await peer.send(wire.Heartbeat())
+        assert await peer.receive() == wire.Heartbeat()
 
 
 async def test_first_assignments_wait_for_read_barrier(
@@ -229,8 +229,8 @@ async def test_first_assignments_wait_for_read_barrier(
     async with world.peer() as peer:
         await peer.send(wire.Hello(node_id="n1", description=NodeDescription()))
         assert isinstance(await peer.receive(), wire.Welcome)
-        await peer.send(wire.Beat())
-        assert await peer.receive() == wire.Beat()
+        await peer.send(wire.Heartbeat())
+        assert await peer.receive() == wire.Heartbeat()
         await world.store.commit([Put(make_web_task())])
         caught_up.set()
         first = await peer.receive()
@@ -301,7 +301,7 @@ async def test_unknown_nodes_and_invalid_messages_are_rejected_with_reason(world
         await peer.send(wire.Hello(node_id="n1", description=NodeDescription(), protocol=99))
         assert await peer.farewell() == "the worker speaks protocol 99, this manager 1"
     async with world.peer() as peer:
-        await peer.send(wire.Beat())
+        await peer.send(wire.Heartbeat())
         assert await peer.farewell() == "a session begins with Hello, not Beat"
     large = NodeDescription(engine=EngineDescription(labels={"much": "x" * (1 << 20)}))
     async with world.peer() as peer:
@@ -309,7 +309,7 @@ async def test_unknown_nodes_and_invalid_messages_are_rejected_with_reason(world
         assert "more than 262144: use fewer or shorter --labels for its daemon" in await peer.farewell()
     async with world.peer() as peer:
         await peer.hello("n1")
-        await peer.send(wire.Report(description=large))
+        await peer.send(wire.DescriptionUpdate(description=large))
         assert "the node's description takes" in await peer.farewell()
     async with world.peer() as peer:
         await peer.socket.send_bytes(b"\x93garbage")
@@ -424,7 +424,7 @@ async def test_logs_are_unavailable_for_disconnected_node(world: DispatcherHarne
 
 
 async def test_heartbeat_time_is_acknowledged_only_after_quorum_confirmation(world: DispatcherHarness) -> None:
-    home = VolumeHome(id="v", spec=VolumeHomeSpec(name="data"), node_id="n1", copies=["n2"])
+    home = VolumePlacement(id="v", spec=VolumePlacementSpec(name="data"), primary="n1", replicas=["n2"])
     await world.store.commit([Put(home)])
     async with world.peer() as peer:
         first = await peer.hello("n1")
@@ -432,9 +432,9 @@ async def test_heartbeat_time_is_acknowledged_only_after_quorum_confirmation(wor
         assert list(first.assignments.homes) == ["v"]
         answers = []
         while not answers or not answers[-1].at:
-            await peer.send(wire.Beat(at=5.0 + len(answers)))
+            await peer.send(wire.Heartbeat(at=5.0 + len(answers)))
             answer = await peer.receive()
-            assert isinstance(answer, wire.Beat)
+            assert isinstance(answer, wire.Heartbeat)
             answers.append(answer)
             await asyncio.sleep(0.05)
         assert 5.0 <= answers[-1].at < 5.0 + len(answers)

@@ -25,7 +25,7 @@ async def test_description_reported_during_registration_retry_is_kept(
     async with world.peer() as peer:
         await peer.hello()
         await eventually(lambda: bool(refused))
-        await peer.send(wire.Report(description=NodeDescription(hostname="renamed")))
+        await peer.send(wire.DescriptionUpdate(description=NodeDescription(hostname="renamed")))
         await eventually(lambda: _node_state_and_hostname(world) == ("ready", "renamed"))
 
 

@@ -53,7 +53,7 @@ class ManagerServer:
             lambda: [address for other, address in addresses.items() if other != name],
             lambda: self.tls.client,
         )
-        self.dispatcher = Dispatcher(store, others=self.others)
+        self.dispatcher = Dispatcher(store, other_managers=self.others)
         self._store = store
         self._stack = AsyncExitStack()
 

@@ -95,7 +95,9 @@ class Cluster:
     def log(self, settings: Settings, id: str) -> Log:
         if settings.store != "raft":
             return EtcdLog(shared_etcd_cluster().urls, settings.store_prefix, id, options=EtcdOptions(ttl=2))
-        options = RaftOptions(tick=0.01, patience=300, snapshot_every=50, core=CoreSettings(election=20, heartbeat=4))
+        options = RaftOptions(
+            tick=0.01, timeout_ticks=300, snapshot_every=50, core=CoreSettings(election=20, heartbeat=4)
+        )
         address, joins = self.network.address(id), len(self.members) > 1 and id != "a"
         return RaftLog(
             settings.root / "raft",

@@ -260,7 +260,7 @@ async def test_member_reports_raft_stats(group: RaftGroup) -> None:
     await group.begin("a", "b")
     await group.write("b", *numbered_entries("x", 60))
     numbers = group.logs["a"].stats()
-    assert (numbers.leader, numbers.waiting) == ("a", 0)
+    assert (numbers.leader, numbers.pending_proposals) == ("a", 0)
     assert numbers.applied == numbers.commit == numbers.last > 60
     assert numbers.log_bytes > 0
     await eventually(lambda: group.logs["a"].stats().snapshot > 0 and group.logs["a"].stats().snapshot_bytes > 0)

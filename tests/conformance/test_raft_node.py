@@ -21,7 +21,7 @@ from tests.harness.wait import eventually
 replace = msgspec.structs.replace
 IDS = ("a", "b", "c")
 MAX_DISK_STALL = 60.0  # seconds
-OPTIONS = RaftOptions(tick=0.005, patience=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
+OPTIONS = RaftOptions(tick=0.005, timeout_ticks=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
 
 
 class Network:

@@ -225,14 +225,16 @@ async def test_certificate_from_unknown_ca_fails_handshake(pair: TransportPair) 
 async def test_protocol_version_negotiation(pair: TransportPair) -> None:
     """Peers use the highest common version. A peer with none in common gets an error that asks it to upgrade step by step."""
     unknown = encode(["Gossip", "a", "b", 3, {"what": "news"}])
-    newer = Hello("a", "1", "", "b", "2", protocol=PROTOCOL_VERSION + 3, oldest=MIN_PROTOCOL_VERSION)
+    newer = Hello("a", "1", "", "b", "2", protocol=PROTOCOL_VERSION + 3, min_protocol=MIN_PROTOCOL_VERSION)
     asking = asyncio.ensure_future(
         send_raw_frames(pair.network, newer, pack_frame([unknown, encode_message(make_heartbeat(1))]))
     )
     await eventually(lambda: pair.got["b"] == [make_heartbeat(1)])
     assert pair.b.stats.unknown == 1
     asking.cancel()
-    answer = await send_raw_frames(pair.network, Hello("a", "1", "", "b", "2", protocol=9, oldest=PROTOCOL_VERSION + 1))
+    answer = await send_raw_frames(
+        pair.network, Hello("a", "1", "", "b", "2", protocol=9, min_protocol=PROTOCOL_VERSION + 1)
+    )
     assert answer.extra is not None
     assert "upgrade step by step" in answer.extra
 

@@ -48,7 +48,7 @@ class FakeNetworks:
     def attached_containers(self) -> list[str]:
         return ["own"]
 
-    async def ensure_network(self, network: Network, *, patient: bool = False) -> None:
+    async def ensure_network(self, network: Network, *, wait: bool = False) -> None:
         self.known.add(network.id)
 
     async def remove_unused(self, needed: Callable[[], set[str]]) -> None:
@@ -290,25 +290,25 @@ async def test_session_stays_open_while_heartbeats_are_acknowledged(world: Sessi
     async with world.manager(), world.worker():
         peer = await world.peer()
         for _ in range(16):
-            assert isinstance(await peer.receive(), wire.Beat)
-            await peer.send(wire.Beat())
+            assert isinstance(await peer.receive(), wire.Heartbeat)
+            await peer.send(wire.Heartbeat())
         assert world.sessions.empty()
 
 
 async def test_worker_sends_periodic_heartbeats(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
-        assert isinstance(await peer.receive(), wire.Beat)
-        assert isinstance(await peer.receive(), wire.Beat)
+        assert isinstance(await peer.receive(), wire.Heartbeat)
+        assert isinstance(await peer.receive(), wire.Heartbeat)
 
 
 async def test_shorter_heartbeat_interval_applies_immediately(world: SessionHarness) -> None:
     world.heartbeat = 3600.0
     async with world.manager(), world.worker():
         peer = await world.peer()
-        await peer.send(wire.Beat(heartbeat=0.05, silence=60.0))
+        await peer.send(wire.Heartbeat(heartbeat=0.05, silence_timeout=60.0))
         for _ in range(3):
-            assert isinstance(await peer.receive(), wire.Beat)
+            assert isinstance(await peer.receive(), wire.Heartbeat)
 
 
 def make_log_lines(count: int) -> list[LogLine]:

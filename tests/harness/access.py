@@ -40,8 +40,8 @@ def stubbed_manager_app(server: Manager, folder: Path) -> web.Application:
         context.dispatcher,
         LoopDriver(server.store, []),
         LatencyHistograms(),
-        opened.numbers,
-        opened.counts,
+        opened.raft_stats,
+        opened.transport_stats,
     )
     tickets = TicketsApi(NoManagers(server.store))
     routes = tls_port_routes(opened, context, MigrationEndpoints(server.store, settings, MANAGER_ID), metrics, tickets)

@@ -161,7 +161,7 @@ def _routes(context: Context) -> list[web.RouteDef]:
 async def _echo_peer(request: web.Request) -> web.Response:
     """Return the caller's identity, with its source port in X-Port so that tests can detect connection reuse."""
     assert request.transport is not None
-    answer = http.json_response(replace(request[PEER_KEY], begin=0.0))
+    answer = http.json_response(replace(request[PEER_KEY], not_before=0.0))
     answer.headers["X-Port"] = str(request.transport.get_extra_info("peername")[1])
     return answer
 

@@ -46,7 +46,7 @@ class FakeControlPlane:
         given = [f"{address}/{subnet.prefixlen}" for address in addresses or [str(subnet[self.given])]]
         guest = AttachedContainer(container_id=container_id, network_id=found.id, addresses=given, names=[*names])
         self.guests[container_id, found.id] = guest
-        return AttachResponse(network=found, guest=guest)
+        return AttachResponse(network=found, container=guest)
 
     async def detach(self, container_id: str, network_id: str) -> None:
         self.guests.pop((container_id, network_id), None)

@@ -23,7 +23,7 @@ from tests.harness.serving import serving
 from tests.harness.wait import eventually
 
 replace = msgspec.structs.replace
-OPTIONS = RaftOptions(tick=0.01, patience=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
+OPTIONS = RaftOptions(tick=0.01, timeout_ticks=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
 
 
 class InProcessTransport:

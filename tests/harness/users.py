@@ -115,7 +115,7 @@ async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **
             api = server.create_api_app(
                 routes(client),
                 ApiAuthenticator(users, tls).authenticate,
-                page=PublicEndpoints(users).dispatch if page else None,
+                public_endpoints=PublicEndpoints(users).dispatch if page else None,
             )
             async with background_tasks(users.run(), tls.run()), server.serve_api(api, settings, tls):
                 yield UserApi(host, authority, chief, client, users)

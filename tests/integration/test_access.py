@@ -61,7 +61,7 @@ async def _contexts(server: Manager) -> dict[str, ssl.SSLContext]:
             removal.node_removal_changes(server.store.view(), server.node(found[f"removed {role}"].node_id))
         )
     former = found["demoted manager"] = await server.join("manager")
-    demoted = replace(server.node(former.node_id), spec=NodeSpec(), manages=False, demoted_at=datetime.now(UTC))
+    demoted = replace(server.node(former.node_id), spec=NodeSpec(), was_manager=False, demoted_at=datetime.now(UTC))
     await server.put(demoted)
     await server.put(Node(id="shut"))
     found["locked manager"] = issue_identity(server, Peer("shut", LOCKED_ROLE, CLUSTER), CERT_LIFETIME)

@@ -79,7 +79,7 @@ class BackupCluster:
             NodeLocation(node_id=id, host=id, address="" if id in away else self.nodes[id].sharing.address)
             for id in self.keepers
         ]
-        return Target(name="spare", repository=NODES_PREFIX + ",".join(self.keepers), key="k", places=places)
+        return Target(name="spare", repository=NODES_PREFIX + ",".join(self.keepers), key="k", nodes=places)
 
     def care(self, id: str) -> RepoSync:
         node = self.nodes[id]
@@ -95,12 +95,12 @@ class BackupCluster:
         data = self.folder / "data"
         data.mkdir(exist_ok=True)
         (data / "file").write_bytes(os.urandom(100_000))
-        assert [one async for one in restic.stream_json("backup", "--tag", TAG, PATH, name="data", folder=data)]
+        assert [one async for one in restic.stream_json("backup", "--tag", TAG, PATH, name="data", directory=data)]
 
     async def level(self, by: str = "a") -> frozenset[str]:
         peers = self.nodes[by].sharing.peers
         async with peers.use():
-            return await sync_repositories([RepoClient(peers, place, "spare") for place in self.target().places])
+            return await sync_repositories([RepoClient(peers, place, "spare") for place in self.target().nodes])
 
 
 @pytest.fixture
@@ -180,7 +180,7 @@ async def test_other_nodes_do_not_restore_files_removed_from_the_first_node(worl
     await world.save(world.restic("c"))
     (snapshot,) = a.files("snapshots")
     async with a.sharing.peers.use():
-        await RepoClient(a.sharing.peers, world.target().places[0], "spare").remove(f"snapshots/{snapshot}")
+        await RepoClient(a.sharing.peers, world.target().nodes[0], "spare").remove(f"snapshots/{snapshot}")
     await world.level(by="b")
     assert (a.files("snapshots"), b.files("snapshots")) == (set(), {snapshot})
     await world.level(by="a")  # the removal was interrupted

@@ -55,7 +55,7 @@ def _set_autolock(cluster: DaemonCluster, *, enabled: bool) -> None:
 
     def has_applied(manager: Daemon) -> bool:
         identity = _identity(manager)
-        has_stand_in = StandInFile(manager.state).load().beside == identity.certificate
+        has_stand_in = StandInFile(manager.state).load().node_certificate == identity.certificate
         return (identity.keys is None) == has_stand_in == enabled
 
     if cluster[0].ask("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"] != enabled:

@@ -168,7 +168,7 @@ class ConfigCommands:
         found = translate_project(
             "shop", normalize_project(load_compose([str(self._folder / file) for file in files], {}))
         )
-        assert found.faults == []
+        assert found.errors == []
         for service in found.services.values():
             for mount in service["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
                 mount.pop("BindOptions", None)  # `docker compose` adds create_host_path to short-form binds
@@ -218,9 +218,11 @@ def test_project_is_interpreted_like_docker_compose(printers: ConfigCommands, tm
     ours, theirs = (
         translate_project(
             "shop",
-            normalize_project(load_compose([str(tmp_path / name)], {"COMPOSE_PROJECT_NAME": "shop"}, as_project=True)),
+            normalize_project(
+                load_compose([str(tmp_path / name)], {"COMPOSE_PROJECT_NAME": "shop"}, compose_mode=True)
+            ),
         )
         for name in ("compose.yaml", "printed.yaml")
     )
-    assert ours.faults == []
+    assert ours.errors == []
     assert (ours.services, ours.networks) == (theirs.services, theirs.networks)

@@ -120,7 +120,7 @@ async def test_client_fails_over_from_a_hung_etcd_member(cluster: EtcdCluster, t
 
 
 async def test_requests_fail_without_etcd_quorum_and_recover_afterwards(cluster: EtcdCluster, tmp_path: Path) -> None:
-    async with open_replicas(cluster, tmp_path, count=1, patience=2) as [(log, machine)]:
+    async with open_replicas(cluster, tmp_path, count=1, request_timeout=2) as [(log, machine)]:
         await log.propose(b"before")
         for member in cluster.members[1:]:
             await asyncio.to_thread(member.kill)
@@ -134,7 +134,7 @@ async def test_requests_fail_without_etcd_quorum_and_recover_afterwards(cluster:
 
 
 async def test_log_recovers_after_full_etcd_outage(cluster: EtcdCluster, tmp_path: Path) -> None:
-    async with open_replicas(cluster, tmp_path, count=2, patience=1) as opened:
+    async with open_replicas(cluster, tmp_path, count=2, request_timeout=1) as opened:
         (log, _), _ = opened
         await log.propose(b"before", leading=True)
         await asyncio.to_thread(cluster.kill)

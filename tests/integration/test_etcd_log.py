@@ -187,12 +187,15 @@ async def test_managers_register_themselves_and_only_the_leader_removes_them(ser
 
 async def test_an_entry_larger_than_a_request_is_split(server: EtcdCluster, prefix: str) -> None:
     large = bytes(range(256)) * (5 << 12) + b"end"  # 5 MiB
-    async with open_replicas(server, prefix, "a", "b", patience=LARGE_ENTRY_TIMEOUT) as ((one, mine), (other, theirs)):
+    async with open_replicas(server, prefix, "a", "b", request_timeout=LARGE_ENTRY_TIMEOUT) as (
+        (one, mine),
+        (other, theirs),
+    ):
         assert await one.propose(b"small") == 1
         assert await one.propose(large) == 2
         await other.barrier()
         assert mine.data == theirs.data == [b"small", large]
-    async with open_replicas(server, prefix, "c", patience=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
+    async with open_replicas(server, prefix, "c", request_timeout=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
         assert again.data == [b"small", large]
 
 
@@ -273,7 +276,7 @@ async def test_a_large_state_is_read_in_pages(
         return answer
 
     monkeypatch.setattr(EtcdClient, "_attempt", limit_response_size)
-    async with open_replicas(server, prefix, "b", patience=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
+    async with open_replicas(server, prefix, "b", request_timeout=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
         assert again.applied == machine.applied
         assert again.restored
     assert refused
@@ -331,7 +334,7 @@ async def test_compacted_watch_resumes_without_a_gap(
         (log, machine),
         (sleeper, slow),
     ):
-        following = sleeper._require_components().barriers._follower
+        following = sleeper._require_components().barriers._applier
         real = following._client.watch
         for count in (5, 100):
             monkeypatch.setattr(following._client, "watch", _failing_watch)
@@ -391,7 +394,7 @@ async def test_etcd_over_tls_requires_a_client_certificate(tmp_path: Path) -> No
             await log.propose(b"x", leading=True)
         assert machine.data == [b"x"]
         nameless = tls_trust.create_client_context(ca.file)
-        stranger = EtcdLog(server.urls, "/shoal", "b", context=nameless, options=EtcdLogOptions(patience=1))
+        stranger = EtcdLog(server.urls, "/shoal", "b", context=nameless, options=EtcdLogOptions(request_timeout=1))
         with pytest.raises(Unavailable, match="no member of etcd"):
             async with stranger.run(Recorder()):
                 pass

@@ -79,7 +79,7 @@ async def test_user_expires_as_requested_despite_longer_certificate(server: Fake
             User(id="user1", spec=UserSpec(name="alice", role="admin")), wish
         )
     assert user.certificate is not None
-    assert user.certificate.until == issued.until < datetime.now(UTC) + timedelta(hours=1)
+    assert user.certificate.expires_at == issued.until < datetime.now(UTC) + timedelta(hours=1)
 
 
 async def test_root_rotates_to_external_ca_and_back(server: FakeCfssl) -> None:

@@ -114,14 +114,14 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
     async def fetch_with_key(number: int, key: bytes, hosts: str = "") -> FetchProjectResponse:
         (tmp_path / str(number)).mkdir()
         return await fetch_project(
-            FetchProjectRequest(stack="shop", follow=follow, key=key, hosts=hosts), tmp_path / str(number)
+            FetchProjectRequest(stack="shop", follow=follow, key=key, known_hosts=hosts), tmp_path / str(number)
         )
 
     found = await fetch_with_key(1, b"the key\n")
-    assert (found.deployment is not None, found.hosts) == (True, "the host\n")
+    assert (found.deployment is not None, found.known_hosts) == (True, "the host\n")
     for number, key, hosts, sentence in (
-        (2, b"another", found.hosts, "denied"),
-        (3, b"", found.hosts, "needs an SSH key"),
+        (2, b"another", found.known_hosts, "denied"),
+        (3, b"", found.known_hosts, "needs an SSH key"),
         (4, b"the key", "another host", "shows another SSH key than at first"),
     ):
         with pytest.raises(InvalidArgument, match=sentence):

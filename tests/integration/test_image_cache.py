@@ -79,7 +79,7 @@ async def test_blobs_referenced_by_an_image_are_never_evicted(tmp_path: Path) ->
         for blob in names:
             images.components.blobs.mark_cached(f"sha256:{blob.name}")
         assert images.components.garbage.cached_bytes() == 0
-        await images.components.garbage.collect(cached=True)
+        await images.components.garbage.collect(include_cache=True)
         assert all(blob.exists() for blob in names)
         for blob in names:
             assert hashlib.sha256(blob.read_bytes()).hexdigest() == blob.name

@@ -236,7 +236,7 @@ async def test_overlay_is_removed_only_when_unused_and_frees_its_subnet() -> Non
         other = make_overlay("other", "10.0.9.0/25")
         with pytest.raises(Conflict, match="network mesh is removed, but its containers have not ended yet"):
             await here.networks.ensure_network(other)
-        waiting = asyncio.create_task(here.networks.ensure_network(other, patient=True))
+        waiting = asyncio.create_task(here.networks.ensure_network(other, wait=True))
         await here.networks.close(one.container_id)
         await here.networks.remove_unused(lambda: ["idmesh"])
         assert here.networks.inspect("mesh").id == "idmesh", "it is needed"

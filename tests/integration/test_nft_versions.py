@@ -68,7 +68,9 @@ def service_port_table() -> str:
         port_frontend("udp", 53): ("10.0.0.5 . 53", "fd00::5 . 53"),
         port_frontend("tcp", 81): (),
     }
-    mesh = IngressMesh(interface="br-3", own=("10.0.0.2", "fd00::2"), open=frozenset({"10.0.0.5", "fd00::5"}))
+    mesh = IngressMesh(
+        interface="br-3", host_addresses=("10.0.0.2", "fd00::2"), no_snat_tasks=frozenset({"10.0.0.5", "fd00::5"})
+    )
     changes = balance.snat_update_script(TABLE_NAME, IngressMesh(), mesh) + balance.update_script(
         TABLE_NAME, {}, fronts
     )

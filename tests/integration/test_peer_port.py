@@ -36,8 +36,8 @@ from worker.membership.membership import Membership
 CLUSTER_KEY = bytes(32)
 DATA = os.urandom(900_000)
 DIGEST = "sha256:" + hashlib.sha256(DATA).hexdigest()
-PUBLIC = BlobRequest(DIGEST, proved=True, public=True)
-PRIVATE = BlobRequest(DIGEST, proved=True)
+PUBLIC = BlobRequest(DIGEST, authorized=True, public=True)
+PRIVATE = BlobRequest(DIGEST, authorized=True)
 
 
 class FakeUpstream:
@@ -137,10 +137,10 @@ class PeerCluster:
 
     def grant(self, holder: str, asker: str, *, proved: bool = True) -> str:
         key = grants.derive_grant_key(CLUSTER_KEY, holder)
-        return grants.issue_grant(key, asker, raw_digest(DIGEST), proved=proved, now=time.time())
+        return grants.issue_grant(key, asker, raw_digest(DIGEST), allow_private=proved, now=time.time())
 
     async def _hear(self, node: PeerNode, message: wire.Message) -> None:
-        if isinstance(message, wire.Holds):
+        if isinstance(message, wire.BlobInventory):
             for digest in message.lost:
                 self.index.remove_holder(node.id, digest)
             for public, digests in ((True, message.public), (False, message.private)):
@@ -154,7 +154,7 @@ class PeerCluster:
             node.id,
             ask.digest,
             0.0,
-            proved=ask.proved,
+            proved=ask.authorized,
             public=ask.public,
             avoid=ask.avoid,
             upstream=ask.upstream,
@@ -163,7 +163,7 @@ class PeerCluster:
         if not choice.node:
             return wire.BlobSourceReply(id=ask.id, upstream=choice.upstream)
         address = self.elsewhere.get(choice.node) or self.nodes[choice.node].sharing.address
-        grant = self.grant(choice.node, node.id, proved=ask.proved)
+        grant = self.grant(choice.node, node.id, proved=ask.authorized)
         return wire.BlobSourceReply(id=ask.id, node_id=choice.node, address=address, grant=grant)
 
     async def known(self, node: PeerNode) -> None:
@@ -249,7 +249,7 @@ async def test_container_access_requires_a_manager_with_a_current_grant(world: P
         (manager, ""),
         (manager, "nonsense"),
         (manager, "1.1." + good),
-        (manager, grants.issue_grant(key, "m", b"", proved=True, now=now)),  # a blob grant
+        (manager, grants.issue_grant(key, "m", b"", allow_private=True, now=now)),  # a blob grant
         (manager, grants.issue_container_grant(key, "m", now=now - 2 * grants.GRANT_LIFETIME)),
         (manager, grants.issue_container_grant(grants.derive_grant_key(CLUSTER_KEY, "b"), "m", now=now)),
         (

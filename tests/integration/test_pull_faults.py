@@ -220,7 +220,7 @@ async def test_stack_users_cannot_get_cluster_registry_digest_by_another_name() 
         registry.host = f"127.0.0.1:{free_port()}"
         for kept in (True, False):
             cluster = Mock(serves_domain=Mock(return_value=False), has_blob=AsyncMock(return_value=kept))
-            client = Distribution(client._transport.settings, store, own=cluster)
+            client = Distribution(client._transport.settings, store, cluster_registry=cluster)
             with task_confinement(confined=True), pytest.raises(Unavailable) if kept else nullcontext():
                 await pull(registry, store, client, f"other@{digest}")
 
@@ -576,7 +576,9 @@ async def test_slow_registry_is_skipped_briefly_except_the_cluster_registry(
         await pull(registry, store, client)
         reference = parse_reference(f"{registry.host}/app:1")
         own = Distribution(
-            client._transport.settings, store, own=Mock(serves_domain=lambda domain: domain == registry.host)
+            client._transport.settings,
+            store,
+            cluster_registry=Mock(serves_domain=lambda domain: domain == registry.host),
         )
         clock = Mock(monotonic=lambda: 100.0)
         monkeypatch.setattr(distribution, "time", clock)

@@ -19,7 +19,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.errors import Unavailable
-from common.model import EPOCH, Target, VolumeHome, VolumeHomeSpec
+from common.model import EPOCH, Target, VolumePlacement, VolumePlacementSpec
 from common.settings import Settings
 from tests.harness import warm
 from tests.harness.identities import FakeMembership, RootIssuer
@@ -76,7 +76,7 @@ class ReplicationTestbed:
         self.folder = folder
         self.root = RootIssuer()
         self.nodes: dict[str, Node] = {}
-        self.homes: dict[str, VolumeHome] = {}
+        self.homes: dict[str, VolumePlacement] = {}
 
     async def node(self, id: str) -> Node:
         store = await self.stack.enter_async_context(image_store())
@@ -90,11 +90,11 @@ class ReplicationTestbed:
     def home(self, name: str, node_id: str, *copies: str, **more: Any) -> None:
         """Announce a volume's placement to all nodes, as the managers do."""
         addresses = {node.id: node.sharing.address for node in self.nodes.values()}
-        spec = VolumeHomeSpec(name=name, copies=len(copies))
+        spec = VolumePlacementSpec(name=name, copies=len(copies))
         before = self.homes.get(name)
-        number = before.number + (before.node_id != node_id) if before else 1
-        self.homes[name] = VolumeHome(
-            id=name, spec=spec, node_id=node_id, number=number, copies=[*copies], addresses=addresses, **more
+        number = before.epoch + (before.primary != node_id) if before else 1
+        self.homes[name] = VolumePlacement(
+            id=name, spec=spec, primary=node_id, epoch=number, replicas=[*copies], addresses=addresses, **more
         )
         for node in self.nodes.values():
             node.copies.set_desired(self.homes)
@@ -120,7 +120,7 @@ async def test_replica_is_promoted_on_failover(world: ReplicationTestbed) -> Non
     content = os.urandom(100_000)
     (data / "file").write_bytes(content)
     world.home("data", "a", "b")
-    await eventually(lambda: two.copies.states()["data"].number == 1)
+    await eventually(lambda: two.copies.states()["data"].epoch == 1)
     with pytest.raises(Unavailable, match="at home on another node"):
         await two.copies.ensure_ready(["data"])
 
@@ -129,9 +129,9 @@ async def test_replica_is_promoted_on_failover(world: ReplicationTestbed) -> Non
     copy = two.volumes.get("data")
     labels = {"com.docker.stack.namespace": "shop", "shoal.first-created": info.created_at}
     assert (copy.labels, (Path(copy.mountpoint) / "file").read_bytes()) == (labels, content)
-    assert two.volumes.epoch_records()["data"].number == 2
-    await eventually(lambda: one.copies.states()["data"].aside == ["data.before-2"])
-    await eventually(lambda: one.copies.states()["data"].number == 2)
+    assert two.volumes.epoch_records()["data"].epoch == 2
+    await eventually(lambda: one.copies.states()["data"].preserved_volumes == ["data.before-2"])
+    await eventually(lambda: one.copies.states()["data"].epoch == 2)
 
 
 async def test_old_primary_becomes_replica_after_move(world: ReplicationTestbed) -> None:
@@ -142,12 +142,12 @@ async def test_old_primary_becomes_replica_after_move(world: ReplicationTestbed)
     world.home("data", "a", "b")
     await one.copies.run_final_sync("data", "b")
     world.home("data", "b", "a")
-    await eventually(lambda: one.copies.states()["data"].taken != EPOCH)
-    assert (one.copies.states()["data"].aside, one.volumes.list()) == ([], ())
+    await eventually(lambda: one.copies.states()["data"].taken_at != EPOCH)
+    assert (one.copies.states()["data"].preserved_volumes, one.volumes.list()) == ([], ())
     assert (one.volumes.replicas_dir / "data" / "data" / "file").stat().st_ino == number
     await two.copies.ensure_ready(["data"])
     (Path(two.volumes.get("data").mountpoint) / "file").write_bytes(b"changed")
-    await eventually(lambda: one.copies.states()["data"].number == 2)
+    await eventually(lambda: one.copies.states()["data"].epoch == 2)
     assert (one.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"changed"
 
 
@@ -175,9 +175,9 @@ async def test_returning_primary_does_not_send_data_from_old_epoch(world: Replic
     world.home("data", "a", "b")
     with pytest.raises(Unavailable, match="has not taken its place"):
         await one.copies.run_final_sync("data", "b")
-    await eventually(lambda: two.copies.states()["data"].taken != EPOCH)
+    await eventually(lambda: two.copies.states()["data"].taken_at != EPOCH)
     await one.volumes.release("data", "somebody")
-    await eventually(lambda: two.copies.states()["data"].number == 3)
+    await eventually(lambda: two.copies.states()["data"].epoch == 3)
     assert (two.volumes.replicas_dir / "data/data/file").read_bytes() == b"new"
 
 
@@ -186,12 +186,12 @@ async def test_move_ignores_quiesce_cooldown(world: ReplicationTestbed) -> None:
     await one.volumes.create("data")
     world.home("data", "a")
     world.home("data", "a", "b")
-    await eventually(lambda: two.copies.states()["data"].number == 1)
+    await eventually(lambda: two.copies.states()["data"].epoch == 1)
     three = await world.node("c")
     async with one.copies._locks["data"]:
         one.copies._cooldown_until["data"] = time.monotonic() + 3600
     world.home("data", "a", "b", moving="c")
-    await eventually(lambda: three.copies.states()["data"].number == 1)
+    await eventually(lambda: three.copies.states()["data"].epoch == 1)
 
 
 async def test_final_sync_of_move_bypasses_concurrency_limit(world: ReplicationTestbed) -> None:
@@ -201,7 +201,7 @@ async def test_final_sync_of_move_bypasses_concurrency_limit(world: ReplicationT
     world.home("data", "a", moving="b", closed=True)
     async with asyncio.timeout(120):
         await one.copies.run_final_sync("data", "b")
-    assert two.copies.states()["data"].number == 1
+    assert two.copies.states()["data"].epoch == 1
 
 
 async def test_replication_connections_use_tcp_keepalive(
@@ -261,7 +261,7 @@ async def test_volume_reused_after_final_sync_is_set_aside(world: ReplicationTes
     await one.copies.run_final_sync("data", "b")
     await one.copies.ensure_ready(["data"])  # the move was aborted and a task started
     world.home("data", "b", "a")
-    await eventually(lambda: one.copies.states()["data"].aside == ["data.before-2"])
+    await eventually(lambda: one.copies.states()["data"].preserved_volumes == ["data.before-2"])
 
 
 async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
@@ -271,7 +271,7 @@ async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
     data = Path((await one.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(os.urandom(3 * SEGMENT_SIZE // 2))
     world.home("data", "a", "b")
-    await eventually(lambda: two.copies.states()["data"].number == 1)
+    await eventually(lambda: two.copies.states()["data"].epoch == 1)
     sent: list[int] = []
     send = delivery.ReplicaClient.send_segment
 
@@ -292,8 +292,8 @@ async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
     world.home("data", "b", "a")
     await two.copies.ensure_ready(["data"])
     sent.clear()
-    await eventually(lambda: one.copies.states()["data"].number == 2)  # seeded from its old data
-    assert (one.copies.states()["data"].aside, sum(sent) < 2 * BLOCK_SIZE) == (["data.before-2"], True)
+    await eventually(lambda: one.copies.states()["data"].epoch == 2)  # seeded from its old data
+    assert (one.copies.states()["data"].preserved_volumes, sum(sent) < 2 * BLOCK_SIZE) == (["data.before-2"], True)
     copy = one.volumes.replicas_dir / "data" / "data" / "file"
     assert copy.read_bytes() == (Path(two.volumes.get("data").mountpoint) / "file").read_bytes()
 
@@ -305,7 +305,7 @@ async def test_replication_succeeds_if_replica_learns_placement_late(world: Repl
     two.copies.set_desired({})
     asyncio.get_running_loop().call_later(0.3, two.copies.set_desired, world.homes)
     await one.copies.run_final_sync("data", "b")
-    assert two.copies.states()["data"].number == 1
+    assert two.copies.states()["data"].epoch == 1
 
 
 async def test_replica_rejects_data_from_non_primary(world: ReplicationTestbed) -> None:
@@ -313,11 +313,11 @@ async def test_replica_rejects_data_from_non_primary(world: ReplicationTestbed) 
     data = Path((await one.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(b"right")
     world.home("data", "a", "b")
-    await eventually(lambda: two.copies.states()["data"].number == 1)
+    await eventually(lambda: two.copies.states()["data"].epoch == 1)
     await other.volumes.create("data")
-    wrong = replace(world.homes["data"], node_id="c", number=9)
+    wrong = replace(world.homes["data"], primary="c", epoch=9)
     other.copies.set_desired({"data": wrong})
-    await eventually(lambda: "managers have not named it" in other.copies.states()["data"].trouble)
+    await eventually(lambda: "managers have not named it" in other.copies.states()["data"].error)
     assert (two.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"right"
 
 
@@ -328,7 +328,7 @@ async def test_full_disk_is_reported_and_replica_is_preserved(
     data = Path((await one.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(b"old")
     world.home("data", "a", "b")
-    await eventually(lambda: two.copies.states()["data"].number == 1)
+    await eventually(lambda: two.copies.states()["data"].epoch == 1)
     monkeypatch.setattr(
         replica_store, "require_free_space", lambda place, size=0: steps.require_free_space(place, size + (1 << 60))
     )
@@ -359,7 +359,7 @@ async def test_scheduled_backup_runs_on_replica_node(world: ReplicationTestbed) 
     assert await backs_up_on_primary()
     assert (running[0], running[-1]) == (["data"], [])
     world.home("data", "a", "b")
-    await eventually(lambda: two.copies.states()["data"].number == 1)
+    await eventually(lambda: two.copies.states()["data"].epoch == 1)
     assert await backs_up_on_primary(), "the managers have not told the other node of the target"
     two.backups.targets.assigned = {"disk": target}
     assert not await backs_up_on_primary()

@@ -30,7 +30,7 @@ async def restic(tmp_path: Path) -> Restic:
 async def back_up(restic: Restic, folder: Path, *tag: str) -> None:
     folder.mkdir(exist_ok=True)
     (folder / "file").write_bytes(os.urandom(1000))
-    assert [one async for one in restic.stream_json("backup", *tag, PATH, name="data", folder=folder)]
+    assert [one async for one in restic.stream_json("backup", *tag, PATH, name="data", directory=folder)]
 
 
 async def snapshot_tags(restic: Restic) -> list[list[str] | None]:

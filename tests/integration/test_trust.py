@@ -128,10 +128,10 @@ def test_nss_databases_stay_owned_by_user_under_sudo(everybodys: Path, monkeypat
     path = os.environ["PATH"]
     monkeypatch.setenv("PATH", str(programs))
     (chromium,) = find_browser_stores(BrowserOwner(home, (NOBODY_UID, NOBODY_UID)))
-    assert chromium.add(make_root_ca().certificate).trouble.startswith("certutil is missing: install libnss3-tools")
+    assert chromium.add(make_root_ca().certificate).error.startswith("certutil is missing: install libnss3-tools")
     assert not [*home.iterdir()]
     monkeypatch.setenv("PATH", path)
-    assert chromium.add(make_root_ca().certificate).done == ADDED
+    assert chromium.add(make_root_ca().certificate).status == ADDED
     made = list(home.rglob("*"))
     assert len(made) > 3
     assert {path.stat().st_uid for path in made} == {NOBODY_UID}
@@ -156,9 +156,9 @@ def test_system_trust_store_on_other_distributions(
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     store = find_system_store(tmp_path)
     assert store
-    assert store.add(pem).done == ADDED
+    assert store.add(pem).status == ADDED
     assert (tmp_path / "seen").read_text() == f"{certificate_name(pem)}{ending}\n"
-    assert store.remove().done == REMOVED
+    assert store.remove().status == REMOVED
     assert (tmp_path / "seen").read_text() == ""
     program.write_text("#!/bin/sh\necho first >&2; echo no space left >&2; exit 3\n")
-    assert store.add(pem).trouble == f"{program} failed: no space left"
+    assert store.add(pem).error == f"{program} failed: no space left"

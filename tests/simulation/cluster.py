@@ -53,7 +53,7 @@ class Simulation:
         self.now = datetime(2026, 1, 1, tzinfo=UTC)
         self._machine = StateMachine()
         self._number = 0
-        self.queue = WorkQueue(all_loops(self.new_id, silence=self.silence))
+        self.queue = WorkQueue(all_loops(self.new_id, heartbeat_age=self.silence))
         self._lost: dict[str, datetime] = {}  # time of each lost node's last heartbeat
         self.fails: Callable[[Task], bool] = lambda task: False
         self.rejects: Callable[[Task], bool] = lambda task: False  # true if preparing the task fails
@@ -153,7 +153,7 @@ class Simulation:
             hostname=id,
             platform=Platform(architecture="x86_64", os="linux"),
             resources=resources,
-            task_fields=SUPPORTED_FEATURES,
+            features=SUPPORTED_FEATURES,
         )
         node = Node(
             id=id, spec=NodeSpec(labels=labels or {}), description=description, status=NodeStatus(state="ready")

@@ -15,7 +15,7 @@ from typing import Any, cast
 from msgspec.structs import replace
 
 from common.errors import Conflict
-from common.model import SECOND, Node, NodeStatus, Version, VolumeHome, VolumeHomeSpec
+from common.model import SECOND, Node, NodeStatus, Version, VolumePlacement, VolumePlacementSpec
 from manager.dispatcher.heartbeat_acks import SessionHeartbeat
 from manager.dispatcher.liveness import DEFAULT_GRACE_PERIOD, NodeLiveness
 from manager.dispatcher.readiness import ManagerReadiness
@@ -35,7 +35,7 @@ CONNECTION_TIMEOUT = 20.0  # seconds until a message on a cut link is dropped
 class CommittedState:
     """Holds the managers' committed state at one revision."""
 
-    def __init__(self, revision: int, nodes: dict[str, Node], home: VolumeHome) -> None:
+    def __init__(self, revision: int, nodes: dict[str, Node], home: VolumePlacement) -> None:
         self.revision, self.nodes, self.home = revision, nodes, home
 
     def all(self, kind: type[Any]) -> Iterable[Any]:
@@ -125,19 +125,22 @@ class Manager(Host):
         state, home = self.state, self.state.home
         for node_id, status in self.liveness.find_status_changes(cast(Any, state), DEFAULT_GRACE_PERIOD).items():
             self.world.commit(self, node=replace(state.nodes[node_id], status=status))
-        if not state.ready(home.node_id) and self.liveness.heartbeat_age(home.node_id) >= home.spec.after / SECOND:
-            ready = [id for id in home.copies if state.ready(id)]
+        if (
+            not state.ready(home.primary)
+            and self.liveness.heartbeat_age(home.primary) >= home.spec.failover_after / SECOND
+        ):
+            ready = [id for id in home.replicas if state.ready(id)]
             if ready:
                 copies = [id for id in NODES if id != ready[0]]
-                taken = replace(home, number=home.number + 1, node_id=ready[0], copies=copies)
-                self.world.commit(self, node=state.nodes[home.node_id], home=taken)
+                taken = replace(home, epoch=home.epoch + 1, primary=ready[0], replicas=copies)
+                self.world.commit(self, node=state.nodes[home.primary], home=taken)
 
 
 class Session:
     def __init__(self, manager: Manager, life: int) -> None:
         self.manager, self.life = manager, life
         self.sign = SessionHeartbeat()
-        self.told: VolumeHome | None = None
+        self.told: VolumePlacement | None = None
 
 
 class Worker(Host):
@@ -178,7 +181,7 @@ class Worker(Host):
         return there
 
     @property
-    def _volumes(self) -> dict[str, VolumeHome]:
+    def _volumes(self) -> dict[str, VolumePlacement]:
         return select_leased_volumes({"data": self.home}, self.name)
 
     def step(self) -> None:
@@ -200,13 +203,13 @@ class Worker(Host):
             world.send(self, session.manager, lambda: self._arrived(session, at))
         if self._volumes and self.clock() - self.known.last_acked_heartbeat > lease_duration([self.home]) / 4:
             self._ask()
-        if self.home.node_id != self.name:
+        if self.home.primary != self.name:
             self.writes = False
         elif (
             self._volumes
             and self.known.lease_start([self.home]) + stop_signal_delay(lease_duration([self.home]), 10) > self.clock()
         ):
-            self.writes = self.writes or self.home.number == 1 or self.promises.time_remaining("data") <= 0
+            self.writes = self.writes or self.home.epoch == 1 or self.promises.time_remaining("data") <= 0
 
     def _dial(self) -> None:
         manager = self.world.rng.choice(self.world.managers)
@@ -232,7 +235,7 @@ class Worker(Host):
             known = session.sign.acked_at if sure else 0.0
         self.world.send(manager, self, lambda: self._answered(session, known), after=session)
 
-    def _told(self, session: Session, home: VolumeHome) -> None:
+    def _told(self, session: Session, home: VolumePlacement) -> None:
         if self.session is session:
             self.home = home
 
@@ -246,12 +249,12 @@ class Worker(Host):
         if self.clock() - self._asked < lease_duration([self.home]) / 12:
             return
         asked = self._asked = self.clock()
-        left, home = {*self.home.copies}, self.home
+        left, home = {*self.home.replicas}, self.home
 
         def request_lease(other: Worker) -> None:
             try:
                 other.promises.grant_promise(
-                    self.name, PromiseRequest(other.name, "data", home.number, home.spec.after / SECOND)
+                    self.name, PromiseRequest(other.name, "data", home.epoch, home.spec.failover_after / SECOND)
                 )
             except Conflict:
                 return
@@ -278,8 +281,11 @@ class FencingWorld:
         self.term = 0
         self.lives = dict.fromkeys(MANAGERS, 0)
         after = self.rng.choice((15, 20, 60))
-        home = VolumeHome(
-            id="v", spec=VolumeHomeSpec(name="data", after=after * SECOND), node_id="a", copies=["b", "c"]
+        home = VolumePlacement(
+            id="v",
+            spec=VolumePlacementSpec(name="data", failover_after=after * SECOND),
+            primary="a",
+            replicas=["b", "c"],
         )
         nodes = {name: Node(id=name, status=NodeStatus(state="ready"), version=Version(index=1)) for name in NODES}
         self.states = [CommittedState(1, nodes, home)]
@@ -307,13 +313,13 @@ class FencingWorld:
             leader = self.rng.choice(able)
             leader.believes, leader.state = self.term, self.states[-1]
 
-    def commit(self, manager: Manager, node: Node, home: VolumeHome | None = None) -> None:
+    def commit(self, manager: Manager, node: Node, home: VolumePlacement | None = None) -> None:
         """Commit after a delay, unless the node record, the term or the volume's epoch has changed, or quorum is lost by then."""
         term = manager.believes
 
         def apply_commit() -> None:
             last = self.states[-1]
-            current = last.nodes[node.id].version == node.version and (home is None or home.number > last.home.number)
+            current = last.nodes[node.id].version == node.version and (home is None or home.epoch > last.home.epoch)
             if term == self.term and self.reaches_quorum(manager) and current:
                 revision = last.revision + 1
                 nodes = {**last.nodes, node.id: replace(node, version=Version(index=revision))}

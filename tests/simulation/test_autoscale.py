@@ -62,8 +62,8 @@ class AutoscaleWorld:
                     id="",
                     at=self.time,
                     tasks=self._used(asked),
-                    numbers=dict.fromkeys(asked.numbers, self.queue),
-                    idle=dict.fromkeys(asked.visits, self.time - self.visits.get(node, -inf)),
+                    metrics=dict.fromkeys(asked.metrics, self.queue),
+                    idle=dict.fromkeys(asked.idle_services, self.time - self.visits.get(node, -inf)),
                 )
                 for node, asked in self.following.build_requests(self.cluster.view).items()
                 if node not in self.silent
@@ -184,24 +184,24 @@ def test_missing_load_reports_and_lost_node_do_not_scale_down() -> None:
     service = world.cluster.service("web")
     assert world.number == number
     assert service.scaling
-    assert service.scaling.trouble == "node0, node1, node2: does not say what its tasks use"
+    assert service.scaling.error == "node0, node1, node2: does not say what its tasks use"
     world.silent.clear()
     world.cluster.set_node("node0", state="down")
     world.play(MINUTE * 10)
     assert (service := world.cluster.service("web")).scaling
-    assert service.scaling.trouble == ""
+    assert service.scaling.error == ""
     assert number - 1 <= world.number <= number + 1
 
 
 def test_nodes_without_autoscale_support_are_reported() -> None:
     world = AutoscaleWorld(lambda time: 3.0)
     for node in [*world.cluster.view.all(Node)]:
-        fields = [name for name in node.description.task_fields if name != "autoscale"]
-        world.cluster.commit(Put(replace(node, description=replace(node.description, task_fields=fields))))
+        fields = [name for name in node.description.features if name != "autoscale"]
+        world.cluster.commit(Put(replace(node, description=replace(node.description, features=fields))))
     world.play(MINUTE)
     scaling = world.cluster.service("web").scaling
     assert scaling
-    assert "of an earlier release" in scaling.trouble
+    assert "of an earlier release" in scaling.error
     assert world.number == 2
 
 
@@ -224,7 +224,7 @@ def test_metric_url_scales_to_and_from_zero() -> None:
     world.play(MINUTE * 10)
     scaling = world.cluster.service("web").scaling
     assert scaling
-    assert (world.number, scaling.trouble) == (1, "http://queue/length: no answer within 3 seconds")
+    assert (world.number, scaling.error) == (1, "http://queue/length: no answer within 3 seconds")
 
 
 def test_request_at_any_node_wakes_service_which_scales_to_zero_when_idle() -> None:

@@ -54,7 +54,7 @@ def cluster_of(sim: Simulation) -> Cluster:
 
 
 def request_rebalance(sim: Simulation) -> None:
-    sim.commit(Put(replace(cluster_of(sim), rebalancing=sim.now)))
+    sim.commit(Put(replace(cluster_of(sim), rebalancing_since=sim.now)))
 
 
 def tasks_per_node(sim: Simulation) -> list[int]:
@@ -82,10 +82,10 @@ def after_each_commit(sim: Simulation, look: Callable[[], None]) -> None:
 
 def wait_until_balanced(sim: Simulation, seconds: int = 600) -> None:
     for _ in range(seconds):
-        if cluster_of(sim).rebalancing is None:
+        if cluster_of(sim).rebalancing_since is None:
             break
         sim.advance(1)
-    assert cluster_of(sim).rebalancing is None
+    assert cluster_of(sim).rebalancing_since is None
     before = {task.id: task.desired_state for task in sim.view.all(Task)}
     request_rebalance(sim)
     sim.advance(60)
@@ -129,7 +129,7 @@ def test_no_extra_moves_when_spreading_one_service_balances_nodes(sim: Simulatio
 
 
 def test_automatic_rebalance_starts_after_returned_node_is_stable(sim: Simulation) -> None:
-    sim.commit(Put(replace(cluster_of(sim), rebalances=True)))
+    sim.commit(Put(replace(cluster_of(sim), auto_rebalance=True)))
     sim.create("web", service_spec())
     sim.advance(60)
     sim.set_node("node1", state="down")
@@ -194,7 +194,7 @@ def test_failed_replacement_leaves_old_task_running(sim: Simulation) -> None:
     after_each_commit(sim, lambda: least.append(sum(task.node_id != "node2" for task in sim.running("web"))))
     request_rebalance(sim)
     sim.advance(60)
-    assert (cluster_of(sim).rebalancing, min(least)) == (None, 6)
+    assert (cluster_of(sim).rebalancing_since, min(least)) == (None, 6)
     assert len([task for task in sim.tasks("web") if task.replaces]) == 2, "it is tried once"
 
 
@@ -211,7 +211,7 @@ def test_interrupted_rebalance_leaves_one_task_per_slot(sim: Simulation, event: 
     if event == "an update":
         sim.update("web", service_spec(task_template=template("web:2")))
     elif event == "another leader":
-        sim.queue = WorkQueue(all_loops(sim.new_id, silence=sim.silence))
+        sim.queue = WorkQueue(all_loops(sim.new_id, heartbeat_age=sim.silence))
         sim.queue.start(sim.view)
     else:
         sim.set_node("node2" if event == "the node is lost" else old.node_id, state="down")

@@ -35,7 +35,7 @@ class ReplicationWorld:
         return self.now
 
     async def begin(self) -> None:
-        config = RegistryConfig(copies=self.copies, patience=NODE_DOWN_TIMEOUT)
+        config = RegistryConfig(copies=self.copies, replace_after=NODE_DOWN_TIMEOUT)
         await self.store.commit([Put(Cluster(id="c", registry=config))])
         for number in range(5):
             await self.add_node(f"n{number}")
@@ -63,13 +63,13 @@ class ReplicationWorld:
         up = {node.id for node in self.store.view().all(Node) if node.status.state == "ready"}
         has = self.has[content.id]
         for id in sorted(up):
-            if id in content.wanted and (has & up or id in has) and self.random.random() < 0.7:
+            if id in content.assigned_nodes and (has & up or id in has) and self.random.random() < 0.7:
                 has.add(id)
                 changes = record_fetched_blobs(self.store.view(), HeldContent(node_id=id, digests=[content.id]))
                 await self.store.commit(changes)
                 if changes:
                     self._queue.observe(await anext(events))  # type: ignore[call-overload]
-            elif id not in content.wanted:
+            elif id not in content.assigned_nodes:
                 has.discard(id)
 
     async def step(self) -> None:
@@ -123,8 +123,8 @@ async def test_node_churn_loses_no_blobs_and_converges(seed: int, copies: int) -
         world.check()
         nodes = store.view().count(Node)
         for content in store.view().all(RegistryContent):
-            assert len(content.wanted) == min(copies, nodes)
-            assert set(content.holders) == set(content.wanted) <= world.has[content.id]
+            assert len(content.assigned_nodes) == min(copies, nodes)
+            assert set(content.holders) == set(content.assigned_nodes) <= world.has[content.id]
 
 
 async def test_blobs_of_down_node_are_rereplicated_only_after_timeout() -> None:
@@ -134,7 +134,7 @@ async def test_blobs_of_down_node_are_rereplicated_only_after_timeout() -> None:
         await world.begin()
         await store.commit(
             [
-                Put(replace(content, holders=["n0", "n1"], wanted=["n0", "n1"]))
+                Put(replace(content, holders=["n0", "n1"], assigned_nodes=["n0", "n1"]))
                 for content in store.view().all(RegistryContent)
             ]
         )
@@ -149,5 +149,5 @@ async def test_blobs_of_down_node_are_rereplicated_only_after_timeout() -> None:
         for change in changes:
             assert isinstance(change, Put)
             assert isinstance(change.object, RegistryContent)
-            assert {"n0", "n1"} < set(change.object.wanted)
-            assert len(change.object.wanted) == 3
+            assert {"n0", "n1"} < set(change.object.assigned_nodes)
+            assert len(change.object.assigned_nodes) == 3

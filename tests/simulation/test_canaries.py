@@ -31,7 +31,7 @@ def spec(image: str, replicas: int = 3, quiet: int = 0, tasks: int = 1, **update
         mode=ServiceMode(replicated=Replicated(replicas=replicas)),
         update_config=replace(UpdateConfig(monitor=SECOND), **update),
         rollback_config=UpdateConfig(monitor=SECOND),
-        canary=Canary(tasks=tasks, quiet=quiet) if tasks else None,
+        canary=Canary(tasks=tasks, quiet_period=quiet) if tasks else None,
     )
 
 
@@ -86,20 +86,20 @@ def test_an_update_waits_for_approval_after_its_canary(cluster: Simulation, orde
         "paused",
         "1 of 3 tasks has the new version, the others wait for approval: shoal service approve web",
     )
-    assert (cluster.health().state, cluster.health().ready, cluster.health().why) == (
+    assert (cluster.health().state, cluster.health().ready, cluster.health().reason) == (
         "well",
         3,
         update_message(cluster),
     )
     approve(cluster)
     assert (running_images(cluster), update_state(cluster)) == (["web:2"] * 3, "completed")
-    assert cluster.service("web").trial is None
+    assert cluster.service("web").canary_state is None
 
 
 def test_update_continues_automatically_after_quiet_period(cluster: Simulation) -> None:
     deploy_versions(cluster, spec("web:1"), spec("web:2", quiet=QUIET_PERIOD))
     assert "the others follow at " in update_message(cluster)
-    assert (update_state(cluster), cluster.health().state, cluster.health().why) == (
+    assert (update_state(cluster), cluster.health().state, cluster.health().reason) == (
         "updating",
         "changing",
         update_message(cluster),
@@ -252,7 +252,7 @@ def test_removing_canary_setting_completes_update(cluster: Simulation) -> None:
 def test_service_no_larger_than_its_canary_needs_no_approval(cluster: Simulation, tasks: int) -> None:
     deploy_versions(cluster, spec("web:1", replicas=2), spec("web:2", replicas=2, tasks=tasks))
     assert (running_images(cluster), update_state(cluster)) == (["web:2"] * 2, "completed")
-    assert cluster.service("web").trial is None
+    assert cluster.service("web").canary_state is None
 
 
 def test_service_with_zero_replicas_updates_without_canary(cluster: Simulation) -> None:

@@ -274,7 +274,7 @@ def test_dependency_check_cost_is_independent_of_task_count(cluster: Simulation)
     assert web is not None
     assert first_unmet_dependency(view, web) == dependency("db", "healthy")
     assert CountingView.looked == 1, "the service db, and none of its tasks"
-    assert assess_health(view, cluster.service("db")).wanted == 100
+    assert assess_health(view, cluster.service("db")).desired == 100
     assert CountingView.looked == 1
 
 
@@ -295,7 +295,7 @@ def test_restored_version_counts_only_its_latest_completion(cluster: Simulation,
         assert assess_health(cluster.view, cluster.service("migrate")).done == 0
         run_migration(cluster, TaskState.COMPLETE)
         status = assess_health(cluster.view, cluster.service("migrate"))
-        assert (status.state, status.done, status.ready, status.wanted) == ("well", 1, 1, 1)
+        assert (status.state, status.done, status.ready, status.desired) == ("well", 1, 1, 1)
 
 
 def test_earlier_completion_of_restored_version_does_not_release_dependents(cluster: Simulation) -> None:

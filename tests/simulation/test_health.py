@@ -74,65 +74,69 @@ def cluster() -> Simulation:
 @pytest.mark.parametrize(
     ("given", "story", "expected"),
     [
-        (spec(), "", ServiceHealth("changing", "", wanted=2, running=0, ready=0, done=0)),
-        (spec(), "runs", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(ZERO_REPLICAS), "", ServiceHealth("well", "", wanted=0, running=0, ready=0, done=0)),
+        (spec(), "", ServiceHealth("changing", "", desired=2, running=0, ready=0, done=0)),
+        (spec(), "runs", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),
+        (spec(ZERO_REPLICAS), "", ServiceHealth("well", "", desired=0, running=0, ready=0, done=0)),
         (
             spec(placement=NOWHERE),
             "",
-            ServiceHealth("troubled", "no suitable node", wanted=2, running=0, ready=0, done=0),
+            ServiceHealth("troubled", "no suitable node", desired=2, running=0, ready=0, done=0),
         ),
-        (spec(), "runs updated", ServiceHealth("changing", "", wanted=2, running=2, ready=0, done=0)),
-        (spec(), "runs moved", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(), "runs fails", ServiceHealth("troubled", "exit 1", wanted=2, running=1, ready=1, done=0)),
+        (spec(), "runs updated", ServiceHealth("changing", "", desired=2, running=2, ready=0, done=0)),
+        (spec(), "runs moved", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),
+        (spec(), "runs fails", ServiceHealth("troubled", "exit 1", desired=2, running=1, ready=1, done=0)),
         (
             spec(),
             "runs completes",
             ServiceHealth(
-                "changing", "its last task ended, and another one follows", wanted=2, running=1, ready=1, done=0
+                "changing", "its last task ended, and another one follows", desired=2, running=1, ready=1, done=0
             ),
         ),
-        (spec(), "runs fails waits", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(condition="none"), "runs fails", ServiceHealth("failed", "exit 1", wanted=2, running=1, ready=1, done=0)),
+        (spec(), "runs fails waits", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),
+        (
+            spec(condition="none"),
+            "runs fails",
+            ServiceHealth("failed", "exit 1", desired=2, running=1, ready=1, done=0),
+        ),
         (
             spec(condition="none"),
             "runs completes completes",
-            ServiceHealth("well", "", wanted=2, running=0, ready=2, done=2),
+            ServiceHealth("well", "", desired=2, running=0, ready=2, done=2),
         ),
-        (spec(JOB), "starts", ServiceHealth("changing", "", wanted=2, running=1, ready=0, done=0)),
-        (spec(JOB), "starts completes", ServiceHealth("changing", "", wanted=2, running=0, ready=1, done=1)),
-        (spec(JOB), "runs", ServiceHealth("well", "", wanted=2, running=0, ready=2, done=2)),
+        (spec(JOB), "starts", ServiceHealth("changing", "", desired=2, running=1, ready=0, done=0)),
+        (spec(JOB), "starts completes", ServiceHealth("changing", "", desired=2, running=0, ready=1, done=1)),
+        (spec(JOB), "runs", ServiceHealth("well", "", desired=2, running=0, ready=2, done=2)),
         (
             spec(JOB, "none"),
             "starts fails runs",
-            ServiceHealth("failed", "exit 1", wanted=2, running=0, ready=1, done=1),
+            ServiceHealth("failed", "exit 1", desired=2, running=0, ready=1, done=1),
         ),
-        (spec(GLOBAL_JOB), "runs", ServiceHealth("well", "", wanted=3, running=0, ready=3, done=3)),
-        (spec(GLOBAL), "runs", ServiceHealth("well", "", wanted=3, running=3, ready=3, done=0)),
-        (spec(GLOBAL), "runs cut waits", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(), "runs stopped", ServiceHealth("changing", "stopping", wanted=0, running=0, ready=0, done=0)),
-        (spec(), "runs stopped runs", ServiceHealth("well", "", wanted=0, running=0, ready=0, done=0)),
-        (spec(), "runs stopped runs started runs", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(), "runs stopped updated runs", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
+        (spec(GLOBAL_JOB), "runs", ServiceHealth("well", "", desired=3, running=0, ready=3, done=3)),
+        (spec(GLOBAL), "runs", ServiceHealth("well", "", desired=3, running=3, ready=3, done=0)),
+        (spec(GLOBAL), "runs cut waits", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),
+        (spec(), "runs stopped", ServiceHealth("changing", "stopping", desired=0, running=0, ready=0, done=0)),
+        (spec(), "runs stopped runs", ServiceHealth("well", "", desired=0, running=0, ready=0, done=0)),
+        (spec(), "runs stopped runs started runs", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),
+        (spec(), "runs stopped updated runs", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),
         (
             spec(),
             "runs updated stopped runs started runs",
-            ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0),
+            ServiceHealth("well", "", desired=2, running=2, ready=2, done=0),
         ),
-        (spec(GLOBAL), "runs stopped runs waits", ServiceHealth("well", "", wanted=0, running=0, ready=0, done=0)),
-        (spec(GLOBAL), "runs stopped started runs", ServiceHealth("well", "", wanted=3, running=3, ready=3, done=0)),
-        (spec(JOB), "starts completes stopped runs", ServiceHealth("well", "", wanted=0, running=0, ready=1, done=1)),
+        (spec(GLOBAL), "runs stopped runs waits", ServiceHealth("well", "", desired=0, running=0, ready=0, done=0)),
+        (spec(GLOBAL), "runs stopped started runs", ServiceHealth("well", "", desired=3, running=3, ready=3, done=0)),
+        (spec(JOB), "starts completes stopped runs", ServiceHealth("well", "", desired=0, running=0, ready=1, done=1)),
         (
             spec(JOB),
             "starts completes stopped started runs",
-            ServiceHealth("well", "", wanted=2, running=0, ready=2, done=2),
+            ServiceHealth("well", "", desired=2, running=0, ready=2, done=2),
         ),
         (
             spec(condition="none"),
             "runs fails started runs",
-            ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0),
+            ServiceHealth("well", "", desired=2, running=2, ready=2, done=0),
         ),
-        (spec(GLOBAL, placement=NOWHERE), "", ServiceHealth("changing", "", wanted=0, running=0, ready=0, done=0)),
+        (spec(GLOBAL, placement=NOWHERE), "", ServiceHealth("changing", "", desired=0, running=0, ready=0, done=0)),
     ],
 )
 def test_health_after_event_sequence(
@@ -142,7 +146,7 @@ def test_health_after_event_sequence(
     for word in story.split():
         apply_event(cluster, word)
     found = cluster.health()
-    assert replace(found, why=found.why.partition(" (")[0]) == expected
+    assert replace(found, reason=found.reason.partition(" (")[0]) == expected
 
 
 def test_crash_looping_service_is_not_reported_healthy(cluster: Simulation) -> None:
@@ -156,6 +160,6 @@ def test_crash_looping_service_is_not_reported_healthy(cluster: Simulation) -> N
             cluster.advance(1)
     assert any(now.running == 2 for now in told)
     assert [state for state, _ in groupby(now.state for now in told)] == ["troubled", "failing"]
-    assert told[-1].why == "its tasks keep failing: exit 1"
+    assert told[-1].reason == "its tasks keep failing: exit 1"
     cluster.advance(10)
     assert cluster.health().state == "well"

@@ -13,7 +13,15 @@ from msgspec import msgpack
 
 import manager
 from common.errors import Unavailable
-from common.model import GitOpsSource, Receiver, ReceiverSpec, RegistryAccount, RegistryAccountSpec, Stack, StackSpec
+from common.model import (
+    ClusterCredentials,
+    ClusterCredentialsSpec,
+    GitOpsSource,
+    Receiver,
+    ReceiverSpec,
+    Stack,
+    StackSpec,
+)
 from manager.api.context import Context
 from manager.controllers.autoscale.autoscaler import Autoscaler
 from manager.controllers.certificates.controller import CertificateController
@@ -128,8 +136,8 @@ def test_lease_expiry_at_any_time_does_not_starve_event_loop(seed_: int) -> None
             sealed = VAULT.seal("r", msgpack.encode(Destination(address="https://192.0.2.1/")))
             receiver = Receiver(id="r", spec=ReceiverSpec(name="ops", form="webhook", after=0), sealed=sealed)
             stack = Stack(id="s", spec=StackSpec(name="shop"), follow=GitOpsSource(url="https://192.0.2.1/shop.git"))
-            account = RegistryAccount(
-                id="a", spec=RegistryAccountSpec(name="192.0.2.1"), sealed=sealed_login(VAULT, "a", RegistryLogin())
+            account = ClusterCredentials(
+                id="a", spec=ClusterCredentialsSpec(name="192.0.2.1"), sealed=sealed_login(VAULT, "a", RegistryLogin())
             )
             await store.commit([Put(receiver), Put(stack), Put(account)])
             work = leader_components(store, log, loop, away)

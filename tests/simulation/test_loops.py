@@ -52,7 +52,7 @@ def random_spec(random: Random, name: str) -> ServiceSpec:
         update_config=update,
         rollback_config=replace(update, failure_action="pause"),
         endpoint_spec=EndpointSpec(ports=[port]) if random.random() < 0.5 else None,
-        canary=random.choice((None, None, Canary(tasks=1), Canary(tasks=2, quiet=5 * SECOND))),
+        canary=random.choice((None, None, Canary(tasks=1), Canary(tasks=2, quiet_period=5 * SECOND))),
     )
 
 

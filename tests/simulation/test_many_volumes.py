@@ -41,15 +41,15 @@ def count_store_reads(volume_count: int, suffix: str) -> Counter[str]:
             patch.setattr(LiveView, name, with_read_counter(getattr(LiveView, name)))
         cluster.create("db", volume_service_spec(volume=" ".join(sources), copies="1"))
         replicate()
-        (primary,) = {volume.home.node_id for volume in volumes}
-        (replica,) = {node for volume in volumes for node in volume.home.copies}
+        (primary,) = {volume.home.primary for volume in volumes}
+        (replica,) = {node for volume in volumes for node in volume.home.replicas}
         phase = "restart"
         cluster.queue.start(cluster.view)
         cluster.settle()
         phase = "move"
         cluster.set_node(primary, availability="drain")
         replicate()
-    assert {volume.home.node_id for volume in volumes} == {replica}
+    assert {volume.home.primary for volume in volumes} == {replica}
     return reads
 
 

@@ -13,7 +13,7 @@ from common.model import (
     TaskSpec,
     TaskState,
     TaskStatus,
-    VolumeHome,
+    VolumePlacement,
 )
 from common.model.service import Placement, Replicated
 from common.model.shared import Mount
@@ -174,7 +174,7 @@ def test_member_is_reprovisioned_with_empty_volume_if_its_node_is_down(cluster: 
     """This requires a spare node. Without one, the original node is still the primary when it returns."""
     if spare:
         cluster.add_node("node3")
-    wanted = volume_service_spec(volume="data-{{.Task.Slot}}", count=3, after="30s", anew="on")
+    wanted = volume_service_spec(volume="data-{{.Task.Slot}}", count=3, after="30s", reprovision="on")
     task = replace(wanted.task_template, placement=Placement(max_replicas=1))
     cluster.create("db", replace(wanted, task_template=task))
     cluster.work()
@@ -185,15 +185,15 @@ def test_member_is_reprovisioned_with_empty_volume_if_its_node_is_down(cluster: 
     said = f"on node {homes[2]}, which is down, and an empty one takes its place after 30s"
     assert (said if spare else "max replicas per node") in waiting.status.err
     cluster.advance(2)
-    [home] = cluster.view.find(VolumeHome, "name", "data-2")
-    assert (home.released, home.number) == ((False, 2) if spare else (True, 1))
-    assert homes[2] in {home.node_id, *home.states}, "it has to hear of it"
+    [home] = cluster.view.find(VolumePlacement, "name", "data-2")
+    assert (home.released, home.epoch) == ((False, 2) if spare else (True, 1))
+    assert homes[2] in {home.primary, *home.states}, "it has to hear of it"
     cluster.set_node(homes[2], state="ready")
     cluster.advance(60)
     after = {task.slot: task.node_id for task in cluster.running("db")}
-    assert after == homes | ({2: home.node_id} if spare else {})
-    [home] = cluster.view.find(VolumeHome, "name", "data-2")
-    assert (home.released, home.node_id) == (False, after[2])
+    assert after == homes | ({2: home.primary} if spare else {})
+    [home] = cluster.view.find(VolumePlacement, "name", "data-2")
+    assert (home.released, home.primary) == (False, after[2])
 
 
 def update_image(cluster: Simulation) -> None:
@@ -219,7 +219,7 @@ def test_update_waits_while_another_replica_is_unhealthy(cluster: Simulation) ->
     assert {slot: running_images(cluster)[slot] for slot in (1, 3)} == {1: "db:1", 3: "db:1"}
     now = assess_health(cluster.view, cluster.service("db"))
     said = f"waits for db.2 to be healthy: no suitable node (volume data-2 is on node {homes[2]}, which is down"
-    assert (now.state, now.why[: len(said)]) == ("troubled", said)
+    assert (now.state, now.reason[: len(said)]) == ("troubled", said)
     [first] = [task for task in cluster.running("db") if task.slot == 1]
     assert said in task_status_message(cluster.view, first)
 
@@ -286,14 +286,14 @@ def test_volumes_leave_drained_node_only_while_other_members_are_healthy(cluster
             cluster.advance(5)
 
     run_rounds(3)
-    at = [volume.home.node_id for volume in volumes]
+    at = [volume.home.primary for volume in volumes]
     [last] = [task for task in cluster.running("db") if task.slot == 3]
     report_health(cluster, last, healthy=False)
     for name in at[:2]:
         cluster.set_node(name, availability="drain")
     run_rounds(20)
-    assert [volume.home.node_id for volume in volumes] == at
+    assert [volume.home.primary for volume in volumes] == at
     assert [volume.home.closed for volume in volumes] == [False] * 3
     report_health(cluster, last, healthy=True)
     run_rounds(30)
-    assert [volume.home.node_id in ("spare0", "spare1") for volume in volumes] == [True, True, False]
+    assert [volume.home.primary in ("spare0", "spare1") for volume in volumes] == [True, True, False]

@@ -225,7 +225,7 @@ def test_scheduling_error_lists_every_reason(cluster: Simulation) -> None:
     cluster.create("web", spec(1, placement=Placement(constraints=["node.labels.zone == b"])))
     expected = "no suitable node (2 nodes without node.labels.zone == b; 1 node is drained)"
     assert errors(cluster) == {expected}
-    assert (cluster.health().state, cluster.health().why) == ("troubled", expected)
+    assert (cluster.health().state, cluster.health().reason) == ("troubled", expected)
 
 
 def test_unschedulable_tasks_do_not_block_later_batches(cluster: Simulation, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -89,14 +89,14 @@ def test_delay_above_backoff_cap_is_unchanged(cluster: Simulation) -> None:
     cluster.rejects = lambda task: True
     cluster.create("web", spec(delay=HOUR))
     cluster.advance(12 * HOUR - 1)
-    assert cluster.tasks("web")[-1].tries == 12
+    assert cluster.tasks("web")[-1].consecutive_restarts == 12
 
 
 def test_backoff_applies_with_zero_delay(cluster: Simulation) -> None:
     cluster.rejects = lambda task: True
     cluster.create("web", spec(delay=0))
     cluster.advance(10 * MINUTE)
-    assert cluster.tasks("web")[-1].tries < 20
+    assert cluster.tasks("web")[-1].consecutive_restarts < 20
 
 
 def test_stable_task_resets_attempt_count(cluster: Simulation) -> None:
@@ -108,7 +108,7 @@ def test_stable_task_resets_attempt_count(cluster: Simulation) -> None:
     [running] = cluster.running("web")
     cluster.report(running, TaskState.FAILED)
     cluster.settle()
-    assert cluster.tasks("web")[-1].tries == 1
+    assert cluster.tasks("web")[-1].consecutive_restarts == 1
 
 
 def test_restart_delay_applies_without_task_history(cluster: Simulation) -> None:
@@ -164,6 +164,6 @@ def test_task_without_attempt_count_keeps_its_restart_delay(cluster: Simulation)
     cluster.settle()
     waiting = cluster.tasks("web")[-1]
     assert isinstance(waiting, Task)
-    cluster.commit(Put(replace(waiting, tries=0)))
+    cluster.commit(Put(replace(waiting, consecutive_restarts=0)))
     cluster.advance(HOUR / 2)
     assert cluster.running("web") == []

@@ -51,7 +51,7 @@ class JobSimulation(Simulation):
         return [run.state for run in self.runs()]
 
     def new_leader(self) -> None:
-        self.queue = WorkQueue(all_loops(self.new_id, silence=self.silence))
+        self.queue = WorkQueue(all_loops(self.new_id, heartbeat_age=self.silence))
         self.queue.start(self.view)
 
     def change(self, **fields: object) -> None:
@@ -210,7 +210,7 @@ def test_run_history_limit_retains_failed_runs_separately() -> None:
     cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     cluster.fails = lambda task: cluster.now.hour <= 2
     cluster.advance(12 * HOUR)
-    assert [run.number for run in cluster.runs()] == [1, 2, 8, 9, 10, 11, 12]
+    assert [run.iteration for run in cluster.runs()] == [1, 2, 8, 9, 10, 11, 12]
     assert {task.job_iteration.index for task in cluster.tasks("job") if task.job_iteration} == {1, 2, *range(8, 13)}
 
 

@@ -99,7 +99,7 @@ def test_restart_conditions(cluster: Simulation, condition: str, state: TaskStat
     cluster.advance(20)
     assert len(cluster.running("web")) == running
     judged, why = ("well", "") if running + done == 3 else ("failed", "no reason is known")
-    assert cluster.health() == ServiceHealth(judged, why, wanted=3, running=running, ready=running + done, done=done)
+    assert cluster.health() == ServiceHealth(judged, why, desired=3, running=running, ready=running + done, done=done)
 
 
 @pytest.mark.parametrize(("labels", "running"), [({}, 2), ({COMPOSE_MODE_LABEL: "true"}, 3)])
@@ -195,7 +195,7 @@ def test_global_service_keeps_its_task_when_down_node_returns(cluster: Simulatio
     before = cluster.running("web")
     cluster.set_node("node1", state="down")
     cluster.advance(20)
-    assert cluster.health() == ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)
+    assert cluster.health() == ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)
     cluster.set_node("node1", state="ready")
     cluster.advance(20)
     assert [task.id for task in cluster.running("web")] == [task.id for task in before]
@@ -262,7 +262,7 @@ def test_a_job_completes_with_limited_concurrency(cluster: Simulation) -> None:
         most = max(most, len(active))
     assert [task.status.state for task in cluster.tasks("web")] == [TaskState.COMPLETE] * 5
     assert most == 2
-    assert cluster.health() == ServiceHealth("well", "", wanted=5, running=0, ready=5, done=5)
+    assert cluster.health() == ServiceHealth("well", "", desired=5, running=0, ready=5, done=5)
 
 
 def test_failed_job_task_is_retried(cluster: Simulation) -> None:
@@ -293,10 +293,10 @@ def test_global_job_that_failed_on_one_node_is_reported_failed(cluster: Simulati
     cluster.fails = lambda task: task.node_id == "node0"
     cluster.create("web", spec(ServiceMode(global_job=GlobalJob()), condition="none"))
     cluster.work()
-    assert cluster.health() == ServiceHealth("failed", "no reason is known", wanted=3, running=0, ready=2, done=2)
+    assert cluster.health() == ServiceHealth("failed", "no reason is known", desired=3, running=0, ready=2, done=2)
     cluster.advance(1)
     cluster.commit(Put(new_task(cluster.service("web"), "again", node_id="node0")))
-    assert cluster.health().wanted == 3
+    assert cluster.health().desired == 3
 
 
 def test_a_global_job_runs_once_on_each_node(cluster: Simulation) -> None:
@@ -305,7 +305,7 @@ def test_a_global_job_runs_once_on_each_node(cluster: Simulation) -> None:
     assert [(t.node_id, t.status.state) for t in sorted(cluster.tasks("web"), key=lambda t: t.node_id)] == [
         (f"node{number}", TaskState.COMPLETE) for number in range(3)
     ]
-    assert cluster.health() == ServiceHealth("well", "", wanted=3, running=0, ready=3, done=3)
+    assert cluster.health() == ServiceHealth("well", "", desired=3, running=0, ready=3, done=3)
 
 
 def test_history_is_kept_up_to_the_limit(cluster: Simulation) -> None:

@@ -132,7 +132,7 @@ def test_tasks_restart_exactly_as_planned(first: Deployment, second: Deployment)
     for name, ids in before.items():
         step = steps[name]
         if step.restarts:  # with start-first, the old task stays until the new one has a node
-            assert step.trouble or not ids & after.get(name, set()), f"{name} was to restart: {step}"
+            assert step.scheduling_error or not ids & after.get(name, set()), f"{name} was to restart: {step}"
         elif step.action != "remove":
             kept, wanted = ids & after.get(name, set()), min(len(ids), len(after.get(name, set())))
             assert len(kept) == wanted, f"{name} was to keep its tasks: {step}"
@@ -145,7 +145,10 @@ def test_plan_warns_when_start_first_has_no_suitable_node() -> None:
     wishes |= {"placement": {"max_replicas_per_node": 1}}
     second = Deployment(project={"services": {"web": {"image": "busybox", "deploy": wishes}}})
     (step,) = (step for step in annotate_capacity(made.view, plan(made, second)).steps if step.kind == "service")
-    assert (step.restarts, step.trouble) == (1, "no suitable node (max replicas per node: 2 nodes have 1 task)")
+    assert (step.restarts, step.scheduling_error) == (
+        1,
+        "no suitable node (max replicas per node: 2 nodes have 1 task)",
+    )
     before = live_task_ids(made)["shop_web"]
     deploy_and_settle(made, second)
     assert before < live_task_ids(made)["shop_web"]
@@ -180,7 +183,7 @@ def test_service_from_earlier_release_is_kept_until_its_file_changes() -> None:
 
     def redeploy(read: dict[str, Any], **more: Any) -> set[str]:
         before = {"web": {**old, **more}}
-        deploy_and_settle(made, Deployment(project={"services": {"web": {**read, **more}}}, before=before))
+        deploy_and_settle(made, Deployment(project={"services": {"web": {**read, **more}}}, legacy_services=before))
         return live_task_ids(made)["shop_web"]
 
     deploy_and_settle(made, Deployment(project={"services": {"web": old}}))

@@ -179,7 +179,7 @@ def test_a_failing_update_pauses(cluster: Simulation) -> None:
     status = cluster.service("web").update_status
     assert status is not None
     assert "update paused due to failure or early termination of task" in status.message
-    assert (cluster.health().state, cluster.health().why) == ("failed", "a task ended early (update paused)")
+    assert (cluster.health().state, cluster.health().reason) == ("failed", "a task ended early (update paused)")
 
 
 def test_a_failing_update_rolls_back_to_the_old_version(cluster: Simulation) -> None:

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Cluster, ContainerSpec, Node, Service, ServiceMode, ServiceSpec, TaskSpec, VolumeHome
+from common.model import Cluster, ContainerSpec, Node, Service, ServiceMode, ServiceSpec, TaskSpec, VolumePlacement
 from common.model.node import EngineDescription
 from common.model.service import Global, Replicated, UpdateConfig
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Driver, Mount, VolumeOptions
@@ -72,8 +72,8 @@ def test_all_tasks_that_mount_a_volume_run_on_its_primary(cluster: Simulation) -
     cluster.create("backup", replace(spec(2), name="backup"))
     cluster.work()
     assert len(running_nodes(cluster) | running_nodes(cluster, "backup")) == 1
-    (home,) = cluster.view.all(VolumeHome)
-    assert (home.spec.name, home.number) == ("shop_data", 1)
+    (home,) = cluster.view.all(VolumePlacement)
+    assert (home.spec.name, home.epoch) == ("shop_data", 1)
 
 
 def test_per_slot_volumes_are_placed_independently(cluster: Simulation) -> None:
@@ -100,7 +100,7 @@ def test_swarm_nfs_and_per_node_volumes_do_not_pin_tasks(cluster: Simulation, fr
     cluster.create("db", free)
     cluster.work()
     assert len(running_nodes(cluster)) == 3
-    assert [*cluster.view.all(VolumeHome)] == []
+    assert [*cluster.view.all(VolumePlacement)] == []
 
 
 def test_volume_that_may_start_empty_does_not_pin_tasks(cluster: Simulation) -> None:
@@ -137,8 +137,8 @@ def test_removing_primary_node_places_volume_on_another_node(cluster: Simulation
     cluster.advance(60)
     (other,) = running_nodes(cluster)
     assert other != home
-    (known,) = cluster.view.all(VolumeHome)
-    assert (known.node_id, known.number) == (other, 2)
+    (known,) = cluster.view.all(VolumePlacement)
+    assert (known.primary, known.epoch) == (other, 2)
     assert cluster.view.get(Service, "db") is not None
 
 
@@ -147,24 +147,24 @@ def test_no_placement_is_recorded_while_an_older_manager_exists(cluster: Simulat
     old = cluster.view.get(Node, "node0")
     assert old is not None
     engine = EngineDescription(engine_version="1")
-    description = replace(old.description, task_fields=[], engine=engine)
+    description = replace(old.description, features=[], engine=engine)
     cluster.commit(Put(replace(old, spec=replace(old.spec, role="manager"), description=description)))
     cluster.create("db", spec())
     cluster.work()
     assert len(running_nodes(cluster)) == 1
-    assert cluster.view.count(VolumeHome) == 0
+    assert cluster.view.count(VolumePlacement) == 0
 
 
 def test_tasks_follow_reported_volumes_while_an_older_manager_exists(cluster: Simulation) -> None:
     """Until all managers are upgraded, scheduling relies on the volumes that nodes report."""
     node = cluster.view.get(Node, "node0")
     assert node is not None
-    old = replace(node.description, engine=EngineDescription(engine_version="29.7.0"), task_fields=[])
+    old = replace(node.description, engine=EngineDescription(engine_version="29.7.0"), features=[])
     cluster.commit(Put(replace(node, spec=replace(node.spec, role="manager"), description=old)))
     report_volumes(cluster, node1=["shop_data"])
     cluster.create("db", spec())
     cluster.work()
-    assert [*cluster.view.all(VolumeHome)] == []
+    assert [*cluster.view.all(VolumePlacement)] == []
     assert running_nodes(cluster) == {"node1"}
 
 
@@ -195,7 +195,7 @@ def test_swarm_service_replicas_spread_despite_existing_volume(cluster: Simulati
 
 def test_cluster_setting_pins_all_services_to_their_volumes(cluster: Simulation) -> None:
     (known,) = cluster.view.all(Cluster)
-    cluster.commit(Put(replace(known, homes=True)))
+    cluster.commit(Put(replace(known, places_all_volumes=True)))
     cluster.create("db", spec(3, labels={}))
     cluster.work()
     assert len(running_nodes(cluster)) == 1
@@ -207,7 +207,7 @@ def test_enabling_volume_placement_forces_stop_first_updates(cluster: Simulation
     cluster.create("db", first)
     cluster.work()
     (known,), (old,) = cluster.view.all(Cluster), cluster.running("db")
-    cluster.commit(Put(replace(known, homes=homes)))
+    cluster.commit(Put(replace(known, places_all_volumes=homes)))
     cluster.respecify("db", replace(first, task_template=replace(first.task_template, force_update=1)))
     cluster.settle()
     assert sum(task.desired_state == "running" for task in cluster.tasks("db")) == at_once

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from common.errors import Conflict
-from common.model import VolumeHome
+from common.model import VolumePlacement
 from manager.api.backup_targets import promote_restored_volume
 from manager.api.volumes import move_volume
 from manager.state.volumes import colocated_volumes, find_placement
@@ -47,10 +47,10 @@ class VolumeDataModel(RuleBasedStateMachine):
 
     @initialize(copies=st.integers(0, 2))
     def begin(self, copies: int) -> None:
-        self.cluster, *both = cluster_with_two_volumes(copies=str(copies), after="30s")
+        self.cluster, *both = cluster_with_two_volumes(copies=str(copies), failover_after="30s")
         self.volumes = dict(zip(VOLUME_NAMES, both, strict=True))
         self.homes = {name: one.home for name, one in self.volumes.items()}
-        self.wanted = {name: one.data[one.home.node_id].version for name, one in self.volumes.items()}
+        self.wanted = {name: one.data[one.home.primary].version for name, one in self.volumes.items()}
         self.saved = dict(self.wanted)
 
     @rule()
@@ -58,7 +58,7 @@ class VolumeDataModel(RuleBasedStateMachine):
         for name, one in self.volumes.items():
             one.write()
             if one.writers():
-                self.wanted[name] = one.data[one.home.node_id].version
+                self.wanted[name] = one.data[one.home.primary].version
 
     @rule(
         some=st.sampled_from([VOLUME_NAMES, VOLUME_NAMES, VOLUME_NAMES[:1], VOLUME_NAMES[1:]]), times=st.integers(1, 3)
@@ -76,7 +76,7 @@ class VolumeDataModel(RuleBasedStateMachine):
 
     @rule(name=names, seconds=st.sampled_from([1, 40]))
     def lose_the_home(self, name: str, seconds: int) -> None:
-        self.cluster.set_node(self.homes[name].node_id, state="down")
+        self.cluster.set_node(self.homes[name].primary, state="down")
         self.cluster.advance(seconds)
 
     @rule(
@@ -98,10 +98,10 @@ class VolumeDataModel(RuleBasedStateMachine):
     def restore(self, name: str, on: str) -> None:
         """Restore a backup on another node to replace a lost primary."""
         one = self.volumes[name]
-        if on != one.home.node_id:
+        if on != one.home.primary:
             with suppress(Conflict):
                 self.cluster.commit(*promote_restored_volume(self.cluster.view, name, on))
-                one.data[on] = NodeData(one.home.number, self.saved[name])
+                one.data[on] = NodeData(one.home.epoch, self.saved[name])
                 self.wanted[name], self.homes[name] = self.saved[name], one.home
                 one.tell()
 
@@ -112,13 +112,13 @@ class VolumeDataModel(RuleBasedStateMachine):
             self._follow(name, self.homes[name], one)
             self.homes[name] = one.home
             for id in one.writers():
-                assert (id, one.data[id].version) == (one.home.node_id, self.wanted[name])
+                assert (id, one.data[id].version) == (one.home.primary, self.wanted[name])
 
-    def _follow(self, name: str, before: VolumeHome, one: SimulatedVolume) -> None:
+    def _follow(self, name: str, before: VolumePlacement, one: SimulatedVolume) -> None:
         """Update the expected version after a failover. Only the loss of the primary may lose data."""
-        if one.home.number > before.number and not one.is_ready(before.node_id):
+        if one.home.epoch > before.epoch and not one.is_ready(before.primary):
             there = (
-                data for id, data in one.data.items() if id == one.home.node_id or (data.taken and one.is_ready(id))
+                data for id, data in one.data.items() if id == one.home.primary or (data.taken and one.is_ready(id))
             )
             self.wanted[name] = max((data.number, data.version) for data in there)[1]
 
@@ -142,24 +142,24 @@ TestModel.settings = settings(max_examples=60, stateful_step_count=30, deadline=
 
 def test_volumes_of_one_task_move_together() -> None:
     cluster, data, log = cluster_with_two_volumes()
-    first = data.home.node_id
+    first = data.home.primary
     to = max({*NODES} - {first})
     cluster.commit(*move_volume(cluster.view, "data", to))
     run_replication(data, times=3)
     assert data.writers() == {first}, "it runs until the other volume has a copy there, too"
     run_replication(log)
     run_replication(data, times=3)
-    assert (data.home.closed, data.home.node_id) == (True, first), "none goes before the other one can"
+    assert (data.home.closed, data.home.primary) == (True, first), "none goes before the other one can"
     run_replication(log)
     assert data.writers() == log.writers() == {to}
 
 
 def test_drain_moves_volumes_of_one_task_to_the_same_node() -> None:
     cluster, data, log = cluster_with_two_volumes()
-    first = data.home.node_id
+    first = data.home.primary
     cluster.set_node(first, availability="drain")
     run_replication(data, log, times=4)
-    assert data.writers() == {data.home.node_id} == {log.home.node_id} != {first}
+    assert data.writers() == {data.home.primary} == {log.home.primary} != {first}
 
 
 def test_volumes_of_one_task_colocate_on_node_of_largest() -> None:
@@ -169,8 +169,8 @@ def test_volumes_of_one_task_colocate_on_node_of_largest() -> None:
     data, log = (SimulatedVolume(cluster, name) for name in VOLUME_NAMES)
     log.size = 10**6
     run_replication(data, log)
-    there = log.home.node_id
-    assert data.home.node_id != there
+    there = log.home.primary
+    assert data.home.primary != there
     cluster.create("both", volume_service_spec("both", "data log"))
     run_replication(data, log, times=4)
     assert [task.node_id for task in cluster.running("both")] == [there]
@@ -182,7 +182,7 @@ def test_volumes_of_one_task_share_replica_nodes() -> None:
     run_replication(data := SimulatedVolume(cluster))
     cluster.update("db", volume_service_spec(volume="data log", copies="1"))
     run_replication(data, log := SimulatedVolume(cluster, "log"))
-    assert data.home.copies == log.home.copies
+    assert data.home.replicas == log.home.replicas
 
 
 def test_volumes_of_different_slots_are_not_colocated() -> None:

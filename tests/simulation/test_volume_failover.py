@@ -5,7 +5,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, Volume, VolumeHome, VolumeSpec
+from common.model import Node, Volume, VolumePlacement, VolumeSpec
 from manager.loops.volume_moves import request_move
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD, replica_shortage_reason
 from manager.store.base import Delete, Put
@@ -31,23 +31,23 @@ def pending_task_error(volumes: SimulatedVolume) -> str:
 
 def test_volume_has_replicas_on_other_nodes(volumes: SimulatedVolume) -> None:
     home = volumes.home
-    assert (home.spec.copies, home.spec.after) == (2, 30 * 10**9)
-    assert len({home.node_id, *home.copies}) == 3
+    assert (home.spec.copies, home.spec.failover_after) == (2, 30 * 10**9)
+    assert len({home.primary, *home.replicas}) == 3
 
 
 def test_replica_is_promoted_after_failover_timeout(volumes: SimulatedVolume) -> None:
     first = volumes.home
     volumes.cluster.set_node(first.node_id, state="down")
     volumes.cluster.advance(29)
-    assert volumes.home.node_id == first.node_id
+    assert volumes.home.primary == first.node_id
     assert (
         f"volume data is on node {first.node_id}, which is down, and a copy takes its place after 30s"
         in pending_task_error(volumes)
     )
     volumes.cluster.advance(2)
     second = volumes.home
-    assert (second.number, second.node_id in first.copies) == (2, True)
-    assert volumes.writers() == {second.node_id}
+    assert (second.epoch, second.primary in first.replicas) == (2, True)
+    assert volumes.writers() == {second.primary}
     assert first.node_id in second.states, "it has to hear that it is the home no more"
 
 
@@ -57,52 +57,52 @@ def test_failover_works_with_a_single_replica(volumes: SimulatedVolume) -> None:
     first = volumes.home
     volumes.cluster.set_node(first.node_id, state="down")
     volumes.cluster.advance(40)
-    assert [volumes.home.node_id] == first.copies
-    assert volumes.writers() == {volumes.home.node_id}
+    assert [volumes.home.primary] == first.replicas
+    assert volumes.writers() == {volumes.home.primary}
 
 
 def test_no_failover_if_primary_returns_before_timeout(volumes: SimulatedVolume) -> None:
-    home = volumes.home.node_id
+    home = volumes.home.primary
     volumes.cluster.set_node(home, state="down")
     volumes.cluster.advance(29)
     volumes.cluster.set_node(home, state="ready")
     volumes.cluster.advance(60)
-    assert (volumes.home.node_id, volumes.home.number) == (home, 1)
+    assert (volumes.home.primary, volumes.home.epoch) == (home, 1)
     assert volumes.writers() == {home}
 
 
 def test_failover_waits_one_timeout_for_the_newest_replica(volumes: SimulatedVolume) -> None:
     home = volumes.home
-    older, newer = home.copies
+    older, newer = home.replicas
     volumes.cluster.set_node(older, state="down")
     volumes.work()
     volumes.cluster.set_node(older, state="ready")
-    volumes.cluster.set_node(home.node_id, state="down")
+    volumes.cluster.set_node(home.primary, state="down")
     volumes.cluster.advance(20)
     volumes.cluster.set_node(newer, state="down")
     volumes.cluster.advance(29)
-    assert volumes.home.number == 1
+    assert volumes.home.epoch == 1
     volumes.cluster.advance(2)
-    assert volumes.home.node_id == older
+    assert volumes.home.primary == older
 
 
 def test_tasks_wait_for_primary_if_volume_has_no_replicas(volumes: SimulatedVolume) -> None:
     volumes.cluster.update("db", volume_service_spec(copies="0"))
     volumes.work()
     home = volumes.home
-    assert home.copies == []
-    volumes.cluster.set_node(home.node_id, state="down")
+    assert home.replicas == []
+    volumes.cluster.set_node(home.primary, state="down")
     volumes.cluster.advance(3600)
-    assert volumes.home.number == 1
+    assert volumes.home.epoch == 1
     assert "which is down" in pending_task_error(volumes)
 
 
 def test_replicas_are_kept_while_primary_is_down(volumes: SimulatedVolume) -> None:
     """Replicas are kept even if the spec no longer requests them, because they hold the only reachable data."""
     home = volumes.home
-    volumes.cluster.set_node(home.node_id, state="down")
+    volumes.cluster.set_node(home.primary, state="down")
     volumes.cluster.update("db", volume_service_spec(copies="0"))
-    assert volumes.home.copies == home.copies
+    assert volumes.home.replicas == home.replicas
 
 
 def test_replica_is_promoted_if_primary_node_is_removed(volumes: SimulatedVolume) -> None:
@@ -112,69 +112,69 @@ def test_replica_is_promoted_if_primary_node_is_removed(volumes: SimulatedVolume
     assert node is not None
     volumes.cluster.commit(Delete(node))
     volumes.cluster.advance(60)
-    assert volumes.home.node_id in first.copies
-    assert volumes.writers() == {volumes.home.node_id}
+    assert volumes.home.primary in first.replicas
+    assert volumes.writers() == {volumes.home.primary}
 
 
 def test_replica_on_lost_node_is_replaced(volumes: SimulatedVolume) -> None:
-    lost = volumes.home.copies[0]
+    lost = volumes.home.replicas[0]
     volumes.cluster.set_node(lost, state="down")
     volumes.cluster.advance(600)
-    assert lost in volumes.home.copies
+    assert lost in volumes.home.replicas
     volumes.cluster.advance(400)
-    assert len(volumes.home.copies) == 3, "it may be the only one as long as the new one is empty"
+    assert len(volumes.home.replicas) == 3, "it may be the only one as long as the new one is empty"
     volumes.work()
-    assert lost not in volumes.home.copies
-    assert len(volumes.home.copies) == 2
+    assert lost not in volumes.home.replicas
+    assert len(volumes.home.replicas) == 2
 
 
 def report_free_space(volumes: SimulatedVolume, node_id: str, room: int) -> None:
     """Make the node report `room` bytes of free space."""
     node = volumes.cluster.view.get(Node, node_id)
     assert node is not None
-    volumes.cluster.commit(Put(replace(node, description=replace(node.description, room=room))))
+    volumes.cluster.commit(Put(replace(node, description=replace(node.description, free_space=room))))
     volumes.work()
 
 
 def test_replicas_are_placed_on_nodes_with_enough_free_space(volumes: SimulatedVolume) -> None:
     volumes.size = 40 * 10**9
-    full, other = volumes.home.copies
-    (spare,) = {f"node{number}" for number in range(4)} - {volumes.home.node_id, full, other}
+    full, other = volumes.home.replicas
+    (spare,) = {f"node{number}" for number in range(4)} - {volumes.home.primary, full, other}
     report_free_space(volumes, spare, 30 * 10**9)
     report_free_space(volumes, full, 0)
-    assert volumes.home.copies == [full, other], "an old copy is better than none"
+    assert volumes.home.replicas == [full, other], "an old copy is better than none"
     report_free_space(volumes, spare, 50 * 10**9)
     volumes.cluster.advance(DOWN_NODE_GRACE_PERIOD.total_seconds())
-    assert {*volumes.home.copies} == {full, other, spare}, "as long as the new one is empty"
+    assert {*volumes.home.replicas} == {full, other, spare}, "as long as the new one is empty"
     volumes.work()
     volumes.work()
-    assert {*volumes.home.copies} == {other, spare}
+    assert {*volumes.home.replicas} == {other, spare}
     report_free_space(volumes, full, 30 * 10**9)
-    assert {*volumes.home.copies} == {other, spare}
+    assert {*volumes.home.replicas} == {other, spare}
     volumes.cluster.update("db", volume_service_spec(copies="3", after="30s"))
     volumes.work()
-    assert {*volumes.home.copies} == {other, spare}
+    assert {*volumes.home.replicas} == {other, spare}
     said = f"no other node can have a copy: too little free space for 40GB: {full}"
     assert replica_shortage_reason(volumes.cluster.view, volumes.home) == said
     report_free_space(volumes, full, 40 * 10**9)
-    assert {*volumes.home.copies} == {full, other, spare}
+    assert {*volumes.home.replicas} == {full, other, spare}
     assert replica_shortage_reason(volumes.cluster.view, volumes.home) == ""
 
 
 def test_volume_moves_while_its_service_runs(volumes: SimulatedVolume) -> None:
     first = volumes.home
-    (target,) = {f"node{number}" for number in range(4)} - {first.node_id, *first.copies}
+    (target,) = {f"node{number}" for number in range(4)} - {first.node_id, *first.replicas}
     volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, target)))
     volumes.rest()
-    assert target in volumes.home.copies
-    assert volumes.writers() == {first.node_id}
+    assert target in volumes.home.replicas
+    assert volumes.writers() == {first.primary}
     volumes.work()
     assert volumes.home.closed
     assert volumes.writers() == set()
     volumes.work()
     volumes.work()
     second = volumes.home
-    assert (second.node_id, second.number, second.moving, second.closed) == (target, 2, "", False)
+    assert (second.primary, second.epoch, second.move_target, second.closed) == (target, 2, "", False)
     assert volumes.writers() == {target}
 
 
@@ -185,32 +185,32 @@ def test_former_primary_becomes_a_replica_after_move(volumes: SimulatedVolume) -
         volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, target)))
         for _ in range(4):
             volumes.work()
-        assert volumes.home.node_id == target
+        assert volumes.home.primary == target
     assert first.node_id == "node3"
-    assert "node3" in volumes.home.copies
+    assert "node3" in volumes.home.replicas
 
 
 def test_volumes_move_off_a_drained_node(volumes: SimulatedVolume) -> None:
     first = volumes.home
     volumes.cluster.set_node(first.node_id, availability="drain")
     volumes.cluster.advance(1)
-    assert volumes.home.moving in first.copies
+    assert volumes.home.move_target in first.replicas
     for _ in range(4):
         volumes.work()
-    assert volumes.home.node_id in first.copies
-    assert volumes.writers() == {volumes.home.node_id}
+    assert volumes.home.primary in first.replicas
+    assert volumes.writers() == {volumes.home.primary}
 
 
 def test_source_resumes_writing_while_move_target_is_down(volumes: SimulatedVolume) -> None:
     first = volumes.home
-    target = first.copies[0]
+    target = first.replicas[0]
     volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, target)))
     volumes.rest()
     assert volumes.home.closed
     volumes.cluster.set_node(target, state="down")
     volumes.cluster.advance(5)
     assert not volumes.home.closed
-    assert volumes.writers() == {first.node_id}
+    assert volumes.writers() == {first.primary}
     volumes.cluster.set_node(target, state="ready")
     for _ in range(4):
         volumes.work()
@@ -219,23 +219,23 @@ def test_source_resumes_writing_while_move_target_is_down(volumes: SimulatedVolu
 
 def test_move_is_aborted_after_timeout(volumes: SimulatedVolume) -> None:
     first = volumes.home
-    volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, first.copies[0])))
+    volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, first.replicas[0])))
     volumes.rest()
     assert volumes.home.closed
     volumes.cluster.advance(301)
-    assert (volumes.home.closed, volumes.home.moving) == (False, "")
+    assert (volumes.home.closed, volumes.home.move_target) == (False, "")
     assert (
-        volumes.home.note
-        == f"the move to node {first.copies[0]} was given up: the rest of the data did not arrive in time"
+        volumes.home.abort_reason
+        == f"the move to node {first.replicas[0]} was given up: the rest of the data did not arrive in time"
     )
-    assert volumes.writers() == {first.node_id}
+    assert volumes.writers() == {first.primary}
 
 
 def test_placement_is_recorded_for_volume_that_predates_upgrade(volumes: SimulatedVolume) -> None:
     volumes.cluster.commit(Delete(volumes.home))
     volumes.cluster.update("db", volume_service_spec(copies="1"))
     assert volumes.home.spec.copies == 1
-    assert {volumes.home.node_id} == volumes.writers()
+    assert {volumes.home.primary} == volumes.writers()
 
 
 def test_removing_volume_deletes_its_replicas_and_placement(volumes: SimulatedVolume) -> None:
@@ -243,14 +243,14 @@ def test_removing_volume_deletes_its_replicas_and_placement(volumes: SimulatedVo
     volumes.cluster.remove("db")
     volumes.cluster.commit(Put(wish))
     volumes.rest()
-    assert volumes.home.copies == []
+    assert volumes.home.replicas == []
     (found,) = volumes.cluster.view.all(Volume)
     volumes.cluster.commit(Delete(found))
     volumes.cluster.settle()
-    assert volumes.cluster.view.count(VolumeHome) == 1, "nodes have to hear that their copies are to go"
+    assert volumes.cluster.view.count(VolumePlacement) == 1, "nodes have to hear that their copies are to go"
     volumes.copy()
     volumes.tell()
-    assert volumes.cluster.view.count(VolumeHome) == 0
+    assert volumes.cluster.view.count(VolumePlacement) == 0
 
 
 @pytest.mark.parametrize("seed", range(25))
@@ -293,15 +293,17 @@ def test_random_failures_leave_one_primary_with_the_newest_data(seed: int) -> No
     for _ in range(4):
         cluster.advance(700)
         volumes.work()
-    assert volumes.writers() == {volumes.home.node_id}
+    assert volumes.writers() == {volumes.home.primary}
     assert len([id for id, data in volumes.data.items() if data.taken]) == count
 
 
-def _check_promoted_replica(volumes: SimulatedVolume, before: VolumeHome, before_data: dict[str, NodeData]) -> None:
+def _check_promoted_replica(
+    volumes: SimulatedVolume, before: VolumePlacement, before_data: dict[str, NodeData]
+) -> None:
     after = volumes.home
-    if after.node_id == before.node_id:
+    if after.primary == before.primary:
         return
-    assert after.number > before.number
+    assert after.epoch > before.epoch
     copies = (data for id, data in before_data.items() if data.taken and volumes.is_ready(id))
     newest = max(((copy.number, copy.version) for copy in copies), default=(0, 0))
-    assert volumes.data[after.node_id].version >= newest[1]
+    assert volumes.data[after.primary].version >= newest[1]

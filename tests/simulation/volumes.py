@@ -4,7 +4,17 @@ from datetime import datetime
 
 import msgspec
 
-from common.model import EPOCH, ContainerSpec, Node, ServiceMode, ServiceSpec, Task, TaskSpec, VolumeHome, VolumeState
+from common.model import (
+    EPOCH,
+    ContainerSpec,
+    Node,
+    ServiceMode,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+    VolumePlacement,
+    VolumeState,
+)
 from common.model.service import Replicated
 from common.model.shared import Mount, VolumeOptions
 from manager.state.volumes import task_mounts_volume
@@ -46,8 +56,8 @@ class SimulatedVolume:
         self._handed = 0
 
     @property
-    def home(self) -> VolumeHome:
-        (home,) = self.cluster.view.find(VolumeHome, "name", self.name)
+    def home(self) -> VolumePlacement:
+        (home,) = self.cluster.view.find(VolumePlacement, "name", self.name)
         return home
 
     def writers(self) -> set[str]:
@@ -60,35 +70,37 @@ class SimulatedVolume:
         """Let each running task write, asserting that it runs on the primary."""
         home = self.home
         for id in self.writers():
-            assert id == home.node_id, f"a task writes on {id}, and the home is {home.node_id}"
+            assert id == home.primary, f"a task writes on {id}, and the home is {home.primary}"
             assert not home.closed
             known = self.data.get(id, NodeData(0, 0))
-            assert known.number <= home.number
+            assert known.number <= home.epoch
             self._version += 1
-            self.data[id] = NodeData(home.number, self._version)
+            self.data[id] = NodeData(home.epoch, self._version)
 
     def copy(self) -> None:
         """Apply the placement on each node: promote the new primary, drop unneeded data and update the replicas."""
         home = self.home
         for id, data in [*self.data.items()]:
-            if self.is_ready(id) and id != home.node_id and (id not in home.copies or data.taken is None):
+            if self.is_ready(id) and id != home.primary and (id not in home.replicas or data.taken is None):
                 del self.data[id]  # a real node may set it aside instead
-        source = self.data.get(home.node_id)
-        if source is None or not self.is_ready(home.node_id):
+        source = self.data.get(home.primary)
+        if source is None or not self.is_ready(home.primary):
             return
-        source = self.data[home.node_id] = NodeData(home.number, source.version)
-        for id in home.copies:
+        source = self.data[home.primary] = NodeData(home.epoch, source.version)
+        for id in home.replicas:
             if self.is_ready(id):
                 self.data[id] = NodeData(source.number, source.version, self.cluster.now)
-        if home.closed and self.is_ready(home.moving) and home.node_id not in self.writers():
-            self._handed = home.closing
+        if home.closed and self.is_ready(home.move_target) and home.primary not in self.writers():
+            self._handed = home.close_count
 
     def tell(self) -> None:
         home = self.home
         states = {id: state for id, state in home.states.items() if not self.is_ready(id)}
         for id in filter(self.is_ready, self.data):
             data = self.data[id]
-            states[id] = VolumeState(number=data.number, taken=data.taken or EPOCH, size=self.size, handed=self._handed)
+            states[id] = VolumeState(
+                epoch=data.number, taken_at=data.taken or EPOCH, size=self.size, handoff_count=self._handed
+            )
         if states != home.states:
             self.cluster.commit(Put(replace(home, states=states)))
         for node in [*self.cluster.view.all(Node)]:

@@ -65,7 +65,7 @@ def install(here: SystemdVm, version: str, folder: Path) -> None:
 def low_kernel_limits(here: SystemdVm) -> list[str]:
     """Return the names of the kernel limits that are below Shoal's minimum."""
     values = here.run("cat", *(str(limit.path) for limit in KERNEL_LIMITS)).split()
-    return [limit.name for limit, value in zip(KERNEL_LIMITS, values, strict=True) if int(value) < limit.least]
+    return [limit.name for limit, value in zip(KERNEL_LIMITS, values, strict=True) if int(value) < limit.minimum]
 
 
 def is_serving(here: SystemdVm) -> bool:

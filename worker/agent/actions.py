@@ -30,5 +30,5 @@ class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     """Holds an action's outcome: the container's observed state, or the error to show in the task's status."""
 
     action: TaskAction
-    seen: ObservedContainer | None = None
+    observed: ObservedContainer | None = None
     error: str = ""

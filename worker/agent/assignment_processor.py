@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 
 import structlog
 
-from common.model import Target, Volume, VolumeHome
+from common.model import Target, Volume, VolumePlacement
 from common.protocol import wire
 from worker.agent.agent import Agent
 from worker.agent.assignments import AssignmentSet
@@ -23,7 +23,7 @@ log = structlog.get_logger()
 MAX_PENDING_ACKS = 100  # heartbeat acks that may wait for earlier assignments to be persisted
 RegistryHoldsCallback = Callable[[Mapping[str, wire.BlobAssignment]], None]
 VolumeRemovalsCallback = Callable[[Mapping[str, Volume]], None]
-BackupPlansCallback = Callable[[Mapping[str, VolumeHome], Mapping[str, Target]], None]
+BackupPlansCallback = Callable[[Mapping[str, VolumePlacement], Mapping[str, Target]], None]
 
 
 class AssignmentProcessor:

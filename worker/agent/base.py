@@ -35,8 +35,8 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     oom_killed: bool = False
     ports: tuple[PortConfig, ...] = ()  # bound host-mode ports
     web_port: int = 0  # the exposed TCP port, if there is exactly one
-    last_words: str = ""  # final output of a failed container
-    ended: str = ""  # set if this node stopped the container to fence it
+    exit_message: str = ""  # final output of a failed container
+    fencing_reason: str = ""  # set if this node stopped the container to fence it
     failure: str = ""  # fails the task, regardless of phase or exit code
 
 

@@ -52,13 +52,13 @@ class ManagerSession:
         engine: Engine,
         membership: SessionMembership,
         host: TaskHost | None = None,
-        measures: SessionMetrics | None = None,
+        metrics: SessionMetrics | None = None,
         sharing: BlobSharing | None = None,
-        hold: Callable[[Mapping[str, wire.BlobAssignment]], None] = lambda holds: None,
-        leaving: VolumeRemover | None = None,
+        set_registry_holds: Callable[[Mapping[str, wire.BlobAssignment]], None] = lambda holds: None,
+        volume_remover: VolumeRemover | None = None,
         checkup: Callable[[bool], Awaitable[Sequence[Finding]]] = _no_findings,
         usage: UsageReporter | None = None,
-        plans: BackupPlansCallback = lambda placements, targets: None,
+        set_backup_plans: BackupPlansCallback = lambda placements, targets: None,
         lease: VolumeLease | None = None,
         volumes: TaskVolumes | None = None,
     ) -> None:
@@ -69,12 +69,12 @@ class ManagerSession:
         self._networks = engine.networks
         self._lease = lease or VolumeLease(engine, lambda: membership.node_id)
         self._host = host or ContainerHost(engine, self._lease, volumes)
-        self._metrics = measures or SessionMetrics()
+        self._metrics = metrics or SessionMetrics()
         self._sharing = sharing
-        self._set_registry_holds = hold
-        self._volume_remover = leaving
+        self._set_registry_holds = set_registry_holds
+        self._volume_remover = volume_remover
         self._usage = usage
-        self._set_backup_plans = plans
+        self._set_backup_plans = set_backup_plans
         self._volumes = volumes
         self._checkup = checkup  # runs the node's non-network doctor checks
         self._assignment_set = AssignmentSet(settings.root / "session" / "assignments")
@@ -187,7 +187,7 @@ class ManagerSession:
             description=self._describe_node(),
             digest=self._assignment_set.digest(),
             sequence=self._assignment_set.sequence,
-            guests=[*self._networks.attached_containers()],
+            attached_containers=[*self._networks.attached_containers()],
             instance=self._instance,
         )
         try:
@@ -215,18 +215,18 @@ class ManagerSession:
             tls_info=member.tls_info(),
             known_keys=member.known_keys(),
             data_path=member.data_path(),
-            shows_clients=self._networks.preserves_client_ip,
+            preserves_client_ip=self._networks.preserves_client_ip,
             taken_ports=[*self._networks.conflicting_ports],
-            own_subnets=[*self._networks.local_subnets],
-            peers=self._sharing.address if self._sharing is not None else "",
+            local_network_subnets=[*self._networks.local_subnets],
+            peer_address=self._sharing.address if self._sharing is not None else "",
             wireguard=self._networks.wireguard_info(),
             removed_volumes=[*(self._volume_remover.completed_ids if self._volume_remover else ())],
             volumes=self._volume_remover.volume_names() if self._volume_remover else None,
             volume_stacks=self._volume_remover.stack_names() if self._volume_remover else [],
-            web=self._networks.proxy_error,
-            raw_refusals={**self._networks.raw_config_errors},
-            volume_marks=self._volume_remover.option_digests() if self._volume_remover else None,
-            room=self._volumes.free_space.report() if self._volumes else None,
+            proxy_error=self._networks.proxy_error,
+            raw_config_errors={**self._networks.raw_config_errors},
+            volume_fingerprints=self._volume_remover.option_digests() if self._volume_remover else None,
+            free_space=self._volumes.free_space.report() if self._volumes else None,
         )
 
     def _urgent_fields(self) -> object:
@@ -300,7 +300,7 @@ class ManagerSession:
                 self._networks.rotate_keys(message.network_keys)
                 if self._sharing is not None:
                     self._sharing.locator.receive(message)
-            case wire.BlobSourceReply() | wire.Recount():
+            case wire.BlobSourceReply() | wire.BlobInventoryRequest():
                 if self._sharing is not None:
                     self._sharing.locator.receive(message)
             case wire.LogRequest():

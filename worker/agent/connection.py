@@ -52,7 +52,7 @@ class ManagerConnection:
         parts: AsyncExitStack,
     ) -> None:
         self.address = address
-        self._heartbeat_interval, self._silence_timeout = welcome.heartbeat, welcome.silence
+        self._heartbeat_interval, self._silence_timeout = welcome.heartbeat, welcome.silence_timeout
         self._heartbeat_now = asyncio.Event()
         self._initial_description = hello.description
         self._socket = socket
@@ -83,18 +83,18 @@ class ManagerConnection:
                 raise ConnectionResetError(f"the manager closed the session: {_close_reason(frame)}")
             self._silent_polls = 0
             message = wire.decode_from_manager(frame.data)
-            if isinstance(message, wire.Beat):
+            if isinstance(message, wire.Heartbeat):
                 self._handle_heartbeat(message)
             else:
                 yield message
 
-    def _handle_heartbeat(self, beat: wire.Beat) -> None:
+    def _handle_heartbeat(self, beat: wire.Heartbeat) -> None:
         if beat.at:
             self.on_leader_ack(beat.at)
         if beat.heartbeat:
             if beat.heartbeat < self._heartbeat_interval:
                 self._heartbeat_now.set()
-            self._heartbeat_interval, self._silence_timeout = beat.heartbeat, beat.silence
+            self._heartbeat_interval, self._silence_timeout = beat.heartbeat, beat.silence_timeout
 
     async def send_heartbeats(
         self,
@@ -113,7 +113,7 @@ class ManagerConnection:
         while True:
             self._heartbeat_now.clear()
             await wait_event(self._heartbeat_interval, self._heartbeat_now)
-            await self.send(wire.Beat(at=self.heartbeat_timestamp()))
+            await self.send(wire.Heartbeat(at=self.heartbeat_timestamp()))
             if urgent() == last_urgent and loop.time() - checked_at < min(
                 DESCRIBE_INTERVAL, 2.5 * self._silence_timeout
             ):
@@ -121,7 +121,7 @@ class ManagerConnection:
             last_urgent, checked_at = urgent(), loop.time()
             if (current := describe()) != sent:
                 sent = current
-                await self.send(wire.Report(description=current))
+                await self.send(wire.DescriptionUpdate(description=current))
                 on_sent(current)
 
     async def monitor_liveness(self, has_fallback: Callable[[], bool]) -> None:

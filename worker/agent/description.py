@@ -29,6 +29,6 @@ def describe_local_node(settings: Settings) -> NodeDescription:
         resources=NodeResources(nano_cpus=(os.cpu_count() or 1) * 1_000_000_000, memory_bytes=host.memory_bytes()),
         subnets=connected_subnets(),
         engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
-        task_fields=SUPPORTED_FEATURES,
-        open=settings.managers_reach == "all",
+        features=SUPPORTED_FEATURES,
+        exposes_all_containers=settings.managers_reach == "all",
     )

@@ -21,24 +21,24 @@ async def build_doctor_report(
     networks: Networks,
     request: NetworkRequest,
     digest: str,
-    settled: Callable[[], Awaitable[object]],
+    wait_applied: Callable[[], Awaitable[object]],
     checkup: Callable[[bool], Awaitable[Sequence[Finding]]],
 ) -> NetworkReport:
     """Build the report once earlier assignments are applied. A whole-node check responds even if the network check hangs."""
-    if not request.whole:
-        await settled()
+    if not request.all_checks:
+        await wait_applied()
         return await build_network_report(networks, request, digest)
     started = time.time()
     findings = await checkup(request.repair)
     try:
         async with asyncio.timeout(NETWORK_CHECK_TIMEOUT):
-            await settled()
+            await wait_applied()
             report = await build_network_report(networks, request, digest)
     except TimeoutError:
         report = NetworkReport(
             id=request.id, error=f"the network check timed out after {NETWORK_CHECK_TIMEOUT:.0f} seconds"
         )
-    return replace(report, findings=[*findings], began=started, ended=time.time())
+    return replace(report, findings=[*findings], started_at=started, finished_at=time.time())
 
 
 async def build_network_report(networks: Networks, request: NetworkRequest, digest: str) -> NetworkReport:
@@ -56,4 +56,4 @@ def _check_assignment_digest(request: NetworkRequest, digest: str) -> list[Diffe
     if request.digest in ("", digest):
         return []
     text = "this node's assignments differ from the manager's: they will be resent in the next session"
-    return [Difference(thing="assignments", text=text)]
+    return [Difference(subject="assignments", text=text)]

@@ -60,7 +60,7 @@ class Executor:
 
     async def _execute_and_report(self, action: TaskAction) -> None:
         if action.kind in (ActionKind.STOP, ActionKind.REMOVE):
-            self._report(ActionResult(action=action, seen=await self._retry_until_done(action)))
+            self._report(ActionResult(action=action, observed=await self._retry_until_done(action)))
             return
         try:
             async with self._start_slots:
@@ -69,7 +69,7 @@ class Executor:
             log.warning("task failed", action=action.kind, error=str(error))
             self._report(ActionResult(action=action, error=str(error) or type(error).__name__))
         else:
-            self._report(ActionResult(action=action, seen=observed))
+            self._report(ActionResult(action=action, observed=observed))
 
     async def _retry_until_done(self, action: TaskAction) -> ObservedContainer | None:
         backoff = Backoff(*RETRY_BACKOFF)

@@ -24,7 +24,7 @@ async def read_exit_message(state: ContainerState, log: LogReader) -> str:
     """
     unhealthy = state.health is not None and state.health.status == "unhealthy"
     if state.health is not None and unhealthy and (state.manually_stopped or state.status == "running"):
-        return summarize_output([state.health.said])
+        return summarize_output([state.health.last_output])
     if not state.exit_code:
         return ""
     try:

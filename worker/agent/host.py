@@ -74,7 +74,7 @@ class ContainerHost:
         task = _with_networks(task, assignments)
         for attachment in task.networks_attachments:
             if attachment.network is not None and attachment.network.spec.driver not in ("host", "null"):
-                await self._engine.networks.ensure_network(attachment.network, patient=True)
+                await self._engine.networks.ensure_network(attachment.network, wait=True)
         node = describe_local_node(self._engine.settings)
         context = build_template_context(task, node)
         host_config = translate.host_config(task, context)
@@ -187,7 +187,7 @@ class ContainerHost:
         try:
             container = self._containers.get(observed.container_id)
             return msgspec.structs.replace(
-                observed, last_words=await read_exit_message(container.state, self.log(container.id))
+                observed, exit_message=await read_exit_message(container.state, self.log(container.id))
             )
         except NotFound:
             return observed
@@ -212,7 +212,7 @@ class ContainerHost:
             ports=self._host_ports(id),
             web_port=_sole_tcp_port(container.config.exposed_ports),
             failure=self._hooks.get_failure(container),
-            ended=self._lease.fencing_reason(container),
+            fencing_reason=self._lease.fencing_reason(container),
         )
 
     def _host_ports(self, id: str) -> tuple[PortConfig, ...]:

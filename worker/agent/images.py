@@ -22,15 +22,15 @@ async def ensure_task_images(engine: Engine, task: Task, assignments: Assignment
     spec = container_spec(task)
     for image in (spec.image, *(mount.source for mount in spec.mounts if mount.type == "image")):
         reference = parse_reference(image).with_default_tag()
-        accounts = select_credentials(task, assignments, reference)
+        credentials = select_credentials(task, assignments, reference)
         with task_confinement(confined=task.confined):
             await _ensure_image(
-                engine, str(reference) if task.confined else image, reference, spec.pull_policy, accounts
+                engine, str(reference) if task.confined else image, reference, spec.pull_policy, credentials
             )
 
 
 async def _ensure_image(
-    engine: Engine, image: str, reference: Reference, policy: str, accounts: list[Credentials]
+    engine: Engine, image: str, reference: Reference, policy: str, credentials: list[Credentials]
 ) -> None:
     try:
         engine.images.find(image)
@@ -42,10 +42,10 @@ async def _ensure_image(
         if policy == "never":
             raise NotFound(f"{missing}, and its pull policy is never", ("image", image)) from None
     try:
-        await try_credentials(accounts, lambda auth: engine.distribution.pull_quietly(reference, auth))
+        await try_credentials(credentials, lambda auth: engine.distribution.pull_quietly(reference, auth))
     except ShoalError as error:
         login_hint = f"; run `shoal registry login {reference.domain}` to update the credentials for all nodes"
-        hint = login_hint if accounts and isinstance(error, PullDenied) else ""
+        hint = login_hint if credentials and isinstance(error, PullDenied) else ""
         raise NotFound(f"{missing}: {error.message}{hint}", ("image", image)) from None
 
 

@@ -17,10 +17,10 @@ class SessionMetrics:
     connected: bool = False
     sessions: int = 0
     actions: Counter[tuple[str, str]] = field(default_factory=Counter)
-    spent: dict[str, Histogram] = field(default_factory=dict)
+    durations: dict[str, Histogram] = field(default_factory=dict)
 
     def record_action(self, kind: str, outcome: str, seconds: float) -> None:
         self.actions[kind, outcome] += 1
-        if kind not in self.spent:
-            self.spent[kind] = Histogram(DURATION_BUCKETS)
-        self.spent[kind].observe(seconds)
+        if kind not in self.durations:
+            self.durations[kind] = Histogram(DURATION_BUCKETS)
+        self.durations[kind].observe(seconds)

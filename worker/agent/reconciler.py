@@ -61,14 +61,14 @@ class Reconciler:
             or before.accounts is not assignments.accounts
         )
 
-    def _update_task(self, task: Task, complete: bool) -> None:
+    def _update_task(self, task: Task, dependencies_ready: bool) -> None:
         tracked = self._tasks.get(task.id)
         if tracked is None:
             tracked = self._tasks[task.id] = TrackedTask(
                 task, task.status, self._unclaimed_containers.pop(task.id, None)
             )
         tracked.task = task
-        tracked.complete = complete
+        tracked.dependencies_ready = dependencies_ready
         tracked.networks = tuple(a.network_id for a in task.networks_attachments)
         if task.status.state.order > tracked.status.state.order or _is_same_status(task.status, tracked.status):
             tracked.status = task.status
@@ -87,8 +87,12 @@ class Reconciler:
         if tracked is None:
             self._observe_unclaimed(task_id, observed)
             return []
-        if tracked.busy is None or tracked.busy.kind in (ActionKind.START, ActionKind.RENEW, ActionKind.STOP):
-            tracked.seen = observed
+        if tracked.pending_action is None or tracked.pending_action.kind in (
+            ActionKind.START,
+            ActionKind.RENEW,
+            ActionKind.STOP,
+        ):
+            tracked.observed = observed
         return self._reconcile([task_id], now)
 
     def _observe_unclaimed(self, task_id: str, observed: ObservedContainer | None) -> None:
@@ -100,15 +104,15 @@ class Reconciler:
     def finish_action(self, result: ActionResult, now: datetime) -> list[TaskAction]:
         task_id = result.action.task_id
         tracked = self._tasks[task_id]
-        assert tracked.busy is result.action
-        tracked.busy = None
+        assert tracked.pending_action is result.action
+        tracked.pending_action = None
         if result.error:
             self._fail_task(tracked, result, now)
         elif result.action.kind is ActionKind.REMOVE and tracked.task is None:
             del self._tasks[task_id]
             return []
         else:
-            tracked.seen = _newer_observation(tracked.seen, result.seen)
+            tracked.observed = _newer_observation(tracked.observed, result.observed)
             if result.action.task is not None:
                 tracked.files = secret_and_config_ids(result.action.task)
         return self._reconcile([task_id], now)
@@ -153,7 +157,7 @@ class Reconciler:
     def started_container_id(self, task_id: str) -> str | None:
         """Return the task's container ID, or None until it has started and has a log to follow."""
         tracked = self._tasks.get(task_id)
-        observed = tracked.seen if tracked is not None else None
+        observed = tracked.observed if tracked is not None else None
         return observed.container_id if observed is not None and observed.phase is not ContainerPhase.CREATED else None
 
     def _reconcile(self, task_ids: Iterable[str], now: datetime) -> list[TaskAction]:
@@ -162,11 +166,11 @@ class Reconciler:
             tracked = self._tasks[task_id]
             while (status := next_status(tracked, now)) is not None:
                 self._set_status(task_id, tracked, status)
-            if tracked.busy is None and (kind := next_action(tracked)) is not None:
-                tracked.busy = TaskAction(
+            if tracked.pending_action is None and (kind := next_action(tracked)) is not None:
+                tracked.pending_action = TaskAction(
                     kind, task_id, tracked.task if kind in (ActionKind.PREPARE, ActionKind.RENEW) else None
                 )
-                actions.append(tracked.busy)
+                actions.append(tracked.pending_action)
         return actions
 
     def _set_status(self, task_id: str, tracked: TrackedTask, status: TaskStatus) -> None:
@@ -175,7 +179,7 @@ class Reconciler:
 
     def validate(self) -> None:
         for task_id, tracked in self._tasks.items():
-            assert tracked.busy is None or tracked.busy.task_id == task_id
+            assert tracked.pending_action is None or tracked.pending_action.task_id == task_id
             assert tracked.task is None or tracked.task.id == task_id
             assert tracked.task is None or tracked.status.state.order >= tracked.task.status.state.order
 

@@ -23,9 +23,9 @@ class TrackedTask:
 
     task: Task | None
     status: TaskStatus
-    seen: ObservedContainer | None = None
-    busy: TaskAction | None = None
-    complete: bool = True  # all of the task's dependencies are assigned
+    observed: ObservedContainer | None = None
+    pending_action: TaskAction | None = None
+    dependencies_ready: bool = True  # all of the task's dependencies are assigned
     unhealthy: bool = False
     networks: tuple[str, ...] = ()
     files: tuple[str, ...] | None = None  # IDs of the container's secrets and configs; None if unknown
@@ -37,7 +37,9 @@ class TrackedTask:
     @property
     def is_finished(self) -> bool:
         """Return whether the container is not running and will not run again."""
-        active = self.busy is not None or (self.seen is not None and self.seen.phase is ContainerPhase.RUNNING)
+        active = self.pending_action is not None or (
+            self.observed is not None and self.observed.phase is ContainerPhase.RUNNING
+        )
         return self.status.state.terminal and not active
 
     @property
@@ -54,7 +56,9 @@ class TrackedTask:
     def has_stale_files(self) -> bool:
         """Return whether the container uses `on_change` and its secret or config files are out of date."""
         spec = self.task.spec.container_spec if self.task and self.task.spec else None
-        return bool(spec and spec.on_change) and self.complete and secret_and_config_ids(self.task) != self.files
+        return (
+            bool(spec and spec.on_change) and self.dependencies_ready and secret_and_config_ids(self.task) != self.files
+        )
 
 
 def secret_and_config_ids(task: Task | None) -> tuple[str, ...]:
@@ -70,7 +74,7 @@ def has_dependencies(task: Task, assignments: Assignments) -> bool:
     return (
         all(ref.secret_id in assignments.secrets for ref in spec.secrets)
         and all(ref.config_id in assignments.configs for ref in spec.configs)
-        and (not task.has_account or task.service_id in assignments.accounts)
+        and (not task.has_credentials or task.service_id in assignments.accounts)
         and all(a.network_id in assignments.networks for a in task.networks_attachments if _is_cluster_network(a))
     )
 
@@ -84,18 +88,18 @@ def next_status(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     """Return the next status that the observations allow, or None if the task cannot advance."""
     if tracked.status.state.terminal or tracked.task is None:
         return None
-    if tracked.seen is None:
+    if tracked.observed is None:
         return _advance_without_container(tracked, now)
-    if tracked.seen.phase is ContainerPhase.CREATED:
+    if tracked.observed.phase is ContainerPhase.CREATED:
         return _advance_created(tracked, now)
-    if tracked.seen.phase is ContainerPhase.RUNNING:
+    if tracked.observed.phase is ContainerPhase.RUNNING:
         return _advance_running(tracked, now)
     return _advance_exited(tracked, now)
 
 
 def _advance_without_container(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     state = tracked.status.state
-    if tracked.busy is not None:
+    if tracked.pending_action is not None:
         return None
     if tracked.should_stop:
         return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
@@ -103,14 +107,14 @@ def _advance_without_container(tracked: TrackedTask, now: datetime) -> TaskStatu
         return build_status(tracked, TaskState.FAILED, "lost", now, "the task's container no longer exists")
     if state.order < TaskState.ACCEPTED.order:
         return build_status(tracked, TaskState.ACCEPTED, "accepted", now)
-    if state is TaskState.ACCEPTED and tracked.complete:
+    if state is TaskState.ACCEPTED and tracked.dependencies_ready:
         return build_status(tracked, TaskState.PREPARING, "preparing", now)
     return None
 
 
 def _advance_created(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     state = tracked.status.state
-    if tracked.busy is not None:
+    if tracked.pending_action is not None:
         return None
     if tracked.should_stop:
         return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
@@ -124,13 +128,13 @@ def _advance_created(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
 
 
 def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
-    assert tracked.seen is not None
-    if tracked.seen.failure:
-        return build_status(tracked, TaskState.FAILED, "failed", now, tracked.seen.failure)
-    healthy, err = tracked.seen.health in ("", "healthy"), ""
-    if tracked.seen.health == "unhealthy" and tracked.tolerates_unhealthy:
-        err = ": ".join(filter(None, (UNHEALTHY_ERROR, tracked.seen.last_words)))
-    elif tracked.seen.health == "unhealthy":
+    assert tracked.observed is not None
+    if tracked.observed.failure:
+        return build_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
+    healthy, err = tracked.observed.health in ("", "healthy"), ""
+    if tracked.observed.health == "unhealthy" and tracked.tolerates_unhealthy:
+        err = ": ".join(filter(None, (UNHEALTHY_ERROR, tracked.observed.exit_message)))
+    elif tracked.observed.health == "unhealthy":
         tracked.unhealthy = True
     if tracked.status.state is not TaskState.RUNNING:
         if (healthy or err) and not tracked.should_stop:
@@ -140,41 +144,43 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if (tracked.status.healthy, bool(tracked.status.err)) != (healthy, bool(err)):
         message = tracked.status.message
         if tracked.status.state is TaskState.RUNNING:
-            message = RESTARTING_MESSAGE if tracked.seen.health == "starting" else "started"
+            message = RESTARTING_MESSAGE if tracked.observed.health == "starting" else "started"
         return build_status(tracked, tracked.status.state, message, now, err)
     return None
 
 
 def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
-    assert tracked.seen is not None
+    assert tracked.observed is not None
     if tracked.unhealthy:
         return _exit_failure_status(tracked, now, UNHEALTHY_ERROR)
     if tracked.should_stop:
         return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
-    if tracked.seen.ended:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
-        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.seen.ended)
-    if tracked.seen.failure:
-        return build_status(tracked, TaskState.FAILED, "failed", now, tracked.seen.failure)
-    if tracked.seen.exit_code == 0:
+    if tracked.observed.fencing_reason:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
+        return build_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.observed.fencing_reason)
+    if tracked.observed.failure:
+        return build_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
+    if tracked.observed.exit_code == 0:
         return build_status(tracked, TaskState.COMPLETE, "finished", now)
-    return _exit_failure_status(tracked, now, "out of memory" if tracked.seen.oom_killed else "")
+    return _exit_failure_status(tracked, now, "out of memory" if tracked.observed.oom_killed else "")
 
 
 def _exit_failure_status(tracked: TrackedTask, now: datetime, reason: str) -> TaskStatus:
-    assert tracked.seen is not None
-    text = ": ".join(filter(None, (f"task: non-zero exit ({tracked.seen.exit_code})", reason, tracked.seen.last_words)))
+    assert tracked.observed is not None
+    text = ": ".join(
+        filter(None, (f"task: non-zero exit ({tracked.observed.exit_code})", reason, tracked.observed.exit_message))
+    )
     return build_status(tracked, TaskState.FAILED, "failed", now, text)
 
 
 def next_action(tracked: TrackedTask) -> ActionKind | None:
     """Return the action that moves the container toward its desired state, or None if there is nothing to do now."""
-    phase = tracked.seen.phase if tracked.seen is not None else None
+    phase = tracked.observed.phase if tracked.observed is not None else None
     if phase is ContainerPhase.RUNNING:
         stop = tracked.should_stop or tracked.unhealthy or tracked.status.state.terminal
         return ActionKind.STOP if stop else ActionKind.RENEW if tracked.has_stale_files else None
     if tracked.task is None:
         return ActionKind.REMOVE
-    if phase is None and tracked.status.state is TaskState.PREPARING and tracked.complete:
+    if phase is None and tracked.status.state is TaskState.PREPARING and tracked.dependencies_ready:
         return ActionKind.PREPARE
     if phase is ContainerPhase.CREATED and tracked.status.state is TaskState.STARTING:
         return ActionKind.RENEW if tracked.has_stale_files else ActionKind.START
@@ -182,7 +188,7 @@ def next_action(tracked: TrackedTask) -> ActionKind | None:
 
 
 def build_status(tracked: TrackedTask, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
-    observed, up_since = tracked.seen, _up_since(tracked.status, state, now)
+    observed, up_since = tracked.observed, _up_since(tracked.status, state, now)
     if observed is None:
         container = tracked.status.container_status
         return TaskStatus(

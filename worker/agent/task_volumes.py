@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import ShoalError, Unavailable
-from common.model import Task, TaskState, VolumeHome, VolumeState
+from common.model import Task, TaskState, VolumePlacement, VolumeState
 from common.model.shared import Mount
 from common.protocol import wire
 from common.specs.volume_labels import SLOT_TEMPLATE, placement_labels
@@ -45,7 +45,7 @@ class TaskVolumes:
         self._replicator = copies
         self._node_id = node_id
         self._get_backup_states = saved
-        self._placements: Mapping[str, VolumeHome] = {}  # by volume name
+        self._placements: Mapping[str, VolumePlacement] = {}  # by volume name
         self._tasks: Mapping[str, Task] = {}
         self._placements_changed = asyncio.Event()
         # fires on new assignments and when predecessors exit
@@ -60,7 +60,7 @@ class TaskVolumes:
         self._replicator.set_desired(assignments.homes, assignments.tasks)
         self._placements_changed.set()
         self._wake_waiters.fire(None)
-        remote = {name for name, placement in self._placements.items() if placement.node_id != self._node_id()}
+        remote = {name for name, placement in self._placements.items() if placement.primary != self._node_id()}
         evicted = {
             id: replace(task, desired_state=TaskState.SHUTDOWN)
             for id, task in (assignments.tasks.items() if remote else ())
@@ -73,7 +73,7 @@ class TaskVolumes:
         """Wait until the task may use these volumes on this node. Raises Unavailable."""
         pinned = _pinned_volumes(task)
         placed = [(name, self._placements[name]) for name in volumes if name in self._placements]
-        names = [name for name, placement in placed if name in pinned or placement.node_id == self._node_id()]
+        names = [name for name, placement in placed if name in pinned or placement.primary == self._node_id()]
         await self._replicator.ensure_ready(())  # wait for the replica store to load after startup
         for name in names:
             self._check_not_lost(self._placements[name])
@@ -109,12 +109,12 @@ class TaskVolumes:
         task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
         return task is None or task.desired_state.order >= TaskState.SHUTDOWN.order
 
-    def _check_not_lost(self, placement: VolumeHome) -> None:
+    def _check_not_lost(self, placement: VolumePlacement) -> None:
         """Raise Unavailable if the primary's data was deleted or lost, so that a new, empty volume cannot overwrite the replicas."""
         if (
             placement.states
-            and placement.node_id == self._node_id()
-            and not self._replicator.states()[placement.spec.name].number
+            and placement.primary == self._node_id()
+            and not self._replicator.states()[placement.spec.name].epoch
         ):
             name = placement.spec.name
             raise Unavailable(
@@ -151,10 +151,15 @@ class TaskVolumes:
         }
 
     def _merge_state(self, name: str, state: VolumeState, backup: VolumeState) -> VolumeState:
-        error = self._handover_errors.get(name) or state.trouble or backup.trouble
-        handover, backed_up = self._completed_handovers.get(name, 0), backup.backed_up
+        error = self._handover_errors.get(name) or state.error or backup.error
+        handover, backed_up = self._completed_handovers.get(name, 0), backup.backed_up_at
         return replace(
-            state, handed=handover, trouble=error, backed_up=backed_up, saving=backup.saving, saved=backup.saved
+            state,
+            handoff_count=handover,
+            error=error,
+            backed_up_at=backed_up,
+            backup_started_at=backup.backup_started_at,
+            backup_percent=backup.backup_percent,
         )
 
     # -- planned moves
@@ -166,7 +171,7 @@ class TaskVolumes:
             while True:
                 self._placements_changed.clear()
                 closed = {
-                    (name, placement.closing): placement
+                    (name, placement.close_count): placement
                     for name, placement in self._placements.items()
                     if self._needs_handover(placement)
                 }
@@ -176,23 +181,23 @@ class TaskVolumes:
                     handovers[key] = group.create_task(self._hand_over(closed[key]), name=f"hand over volume {key[0]}")
                 await self._placements_changed.wait()
 
-    def _needs_handover(self, placement: VolumeHome) -> bool:
-        return placement.closed and bool(placement.moving) and placement.node_id == self._node_id()
+    def _needs_handover(self, placement: VolumePlacement) -> bool:
+        return placement.closed and bool(placement.move_target) and placement.primary == self._node_id()
 
-    async def _hand_over(self, placement: VolumeHome) -> None:
+    async def _hand_over(self, placement: VolumePlacement) -> None:
         name = placement.spec.name
         try:
             while True:
                 if await self._try_handover(placement):
                     break
                 await asyncio.sleep(HANDOVER_RETRY_DELAY if self._handover_errors.get(name) else HANDOVER_POLL_INTERVAL)
-            self._completed_handovers[name] = placement.closing
-            log.info("volume handover completed", volume=name, node=placement.moving)
+            self._completed_handovers[name] = placement.close_count
+            log.info("volume handover completed", volume=name, node=placement.move_target)
         finally:
             self._handover_errors.pop(name, None)
             self._replicator.changed.set()
 
-    async def _try_handover(self, placement: VolumeHome) -> bool:
+    async def _try_handover(self, placement: VolumePlacement) -> bool:
         """Run the final sync if no container uses the volume. Return whether the next primary now has all its data."""
         name = placement.spec.name
         if name not in {info.name for info in self._engine.volumes.list()}:
@@ -204,7 +209,7 @@ class TaskVolumes:
             )
             return False
         try:
-            await self._replicator.run_final_sync(name, placement.moving)
+            await self._replicator.run_final_sync(name, placement.move_target)
         except (ShoalError, OSError) as error:
             self._record_handover_error(name, str(error))
             return False

@@ -49,13 +49,13 @@ class UsageReporter:
         }
 
     async def measure_load(self, request: wire.LoadRequest) -> wire.LoadReport:
-        values = await asyncio.gather(*(scrape_metric(self._engine, metric) for metric in request.numbers.values()))
+        values = await asyncio.gather(*(scrape_metric(self._engine, metric) for metric in request.metrics.values()))
         counters = await sample_task_usage(self._engine, frozenset(request.tasks))
         tasks = {task: (usage.cpu, usage.memory) for task, usage in counters.items()}
-        metrics = dict(zip(request.numbers, values, strict=True))
+        metrics = dict(zip(request.metrics, values, strict=True))
         at = time.monotonic()
-        idle = await self._engine.networks.web.idle_seconds(request.visits) if request.visits else {}
-        return wire.LoadReport(id=request.id, at=at, tasks=tasks, numbers=metrics, idle=idle)
+        idle = await self._engine.networks.web.idle_seconds(request.idle_services) if request.idle_services else {}
+        return wire.LoadReport(id=request.id, at=at, tasks=tasks, metrics=metrics, idle=idle)
 
     async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         while True:

@@ -66,7 +66,7 @@ class _PathEndpoints:
                 stream_job("get", path=path, sparse=http.query_bool(request, "sparse"), **view) as (status, chunks),
             ):
                 return await http.stream_response(
-                    request, chunks, "application/x-tar", headers=_path_stat_header(status), whole=True
+                    request, chunks, "application/x-tar", headers=_path_stat_header(status), must_complete=True
                 )
 
     async def put(self, request: web.Request) -> web.Response:
@@ -115,7 +115,7 @@ class _RootfsEndpoints:
         container = self._engine.containers.get(request.match_info["id"])
         self._engine.events.publish("container", "export", container.id, container.event_attributes)
         async with aclosing(self._engine.images.export(container.id)) as chunks:
-            return await http.stream_response(request, chunks, "application/x-tar", whole=True)
+            return await http.stream_response(request, chunks, "application/x-tar", must_complete=True)
 
     async def changes(self, request: web.Request) -> web.Response:
         container = self._engine.containers.get(request.match_info["id"])
@@ -127,7 +127,7 @@ class _RootfsEndpoints:
         container = self._engine.containers.get(request.query.get("container", ""))
         repository, tag = request.query.get("repo", ""), request.query.get("tag", "")
         config = merge_config(container.config, request.query.getall("changes", []), override)
-        async with _frozen(self._engine, container, wanted=http.query_bool(request, "pause", True)):
+        async with _frozen(self._engine, container, enabled=http.query_bool(request, "pause", True)):
             image = await self._engine.images.commit(
                 container.id,
                 config,
@@ -145,9 +145,9 @@ async def _optional_config(request: web.Request) -> ContainerConfig | None:
 
 
 @asynccontextmanager
-async def _frozen(engine: Engine, container: Container, *, wanted: bool) -> AsyncIterator[None]:
+async def _frozen(engine: Engine, container: Container, *, enabled: bool) -> AsyncIterator[None]:
     """Freeze the container during the block for a consistent snapshot, without reporting it as paused."""
-    if not (wanted and container.running) or container.paused:
+    if not (enabled and container.running) or container.paused:
         yield
         return
     async with container.lock:

@@ -59,7 +59,7 @@ class AttachOptions:
     stdin: bool = False
     outputs: Collection[int] = (1, 2)
     half_close: bool = False
-    keys: bytes = b""  # empty disables detaching
+    detach_keys: bytes = b""  # empty disables detaching
 
 
 class Attachment:
@@ -111,7 +111,7 @@ class Attachment:
 
     async def _copy_input(self) -> None:
         """Copy the client's input to the process. Output continues after EOF."""
-        keys = DetachFilter(self._options.keys) if self._options.keys else None
+        keys = DetachFilter(self._options.detach_keys) if self._options.detach_keys else None
         try:
             while data := await self._client.read():
                 forwarded, detached = keys.feed(data) if keys else (data, False)

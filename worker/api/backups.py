@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from typing import Any, Protocol
 
+import msgspec
 from aiohttp import web
 
 from common.api import http
@@ -28,11 +29,11 @@ class BackupRequestBase(EngineSpec, frozen=True, kw_only=True, omit_defaults=Tru
     target: str = ""
     key: str = ""
     on: str = ""
-    account: Target | None = None
+    full_target: Target | None = msgspec.field(name="Account", default=None)
 
     @property
     def resolved_target(self) -> TargetRef:
-        return self.account or self.target
+        return self.full_target or self.target
 
 
 class BackupRequest(BackupRequestBase, frozen=True, kw_only=True):

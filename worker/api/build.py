@@ -69,8 +69,8 @@ class _LoadResources(NamedTuple):
     """Holds the resources for loading a build context. `stack` closes when the build finishes."""
 
     client: BuildClient
-    folder: Path
-    board: StatusBuffer | None
+    workspace: Path
+    trace: StatusBuffer | None
     helpers: HelperPool
     stack: AsyncExitStack
 
@@ -123,7 +123,7 @@ class _BuildEndpoints:
         async with aclosing(lines):
             async with http.while_connected(request):
                 first = await anext(lines, b"")
-            return await http.stream_response(request, with_error_line(first, lines, _error_detail), whole=True)
+            return await http.stream_response(request, with_error_line(first, lines, _error_detail), must_complete=True)
 
     async def cancel(self, request: web.Request) -> web.Response:
         if not (id := request.query.get("id")):
@@ -152,7 +152,7 @@ class _BuildEndpoints:
             spec, context = await load(request, spec, _LoadResources(client, workspace, trace, helpers, stack))
             if named := _parse_optional_json(request.query.get("contexts"), dict[str, str], {}):
                 # never move files out of a cached directory
-                source_dir = workspace if context.identity else context.folder
+                source_dir = workspace if context.identity else context.directory
                 spec = await self._add_named_contexts(named, spec, source_dir, client, helpers, stack)
             files = [export for export in _parse_exports(request) if export.kind != "moby"]
             if files:  # export files instead of tagging an image
@@ -183,7 +183,7 @@ class _BuildEndpoints:
 
         force = http.query_bool(request, "forcerm")
         succeeded = not (force or http.query_bool(request, "rm", default=True))
-        return IntermediateContainers(self._engine.containers, succeeded=succeeded, failed=not force)
+        return IntermediateContainers(self._engine.containers, keep_succeeded=succeeded, keep_failed=not force)
 
     async def _load_context(self, request: web.Request, spec: BuildRequest, resources: _LoadResources) -> LoadedBuild:
         if request.query.get("remote") == REMOTE_SESSION:
@@ -214,16 +214,16 @@ class _BuildEndpoints:
         from worker.builder.contexts import fetch_remote, read_dockerfile, receive_context
         from worker.builder.gitclone import clone_source
 
-        remote, workspace = request.query.get("remote", ""), resources.folder
+        remote, workspace = request.query.get("remote", ""), resources.workspace
         name, free = spec.dockerfile_name, self._engine.images.components.layout.free_bytes()
         body = fetch_remote(remote) if remote else stream_request_body(request)
         if source := parse_git(remote):
-            context = BuildContext(folder=await clone_source(source, workspace, resources.client))
-            text = read_dockerfile(context.folder, name)
+            context = BuildContext(directory=await clone_source(source, workspace, resources.client))
+            text = read_dockerfile(context.directory, name)
         elif request.query.get("contexts"):  # named contexts are moved out of the unpacked archive
             text, context = (
                 await receive_context(body, workspace, name, resources.helpers, free),
-                BuildContext(folder=workspace),
+                BuildContext(directory=workspace),
             )
         else:
             text, context = await self._archives.receive(body, workspace, name, resources.helpers, free)
@@ -274,7 +274,7 @@ class _BuildEndpoints:
         keep = max(http.query_int(request, name) or 0 for name in ("keep-storage", "reserved-space", "max-used-space"))
         free = http.query_int(request, "min-free-space") or 0
         report = await self._engine.builder.cache.prune(
-            filters, every=http.query_bool(request, "all"), keep=keep, free=free
+            filters, prune_all=http.query_bool(request, "all"), keep=keep, free=free
         )
         self._engine.events.publish("builder", "prune", "", {"reclaimed": str(report["SpaceReclaimed"])})
         return http.json_response(report)
@@ -292,9 +292,9 @@ def _parse_exports(request: web.Request) -> Sequence[Export]:
     if not (outputs := _parse_optional_json(request.query.get("outputs"), list[BuildOutputSpec], [])):
         return ()
     from worker.builder.buildkit.exports import parse_exporters
-    from worker.builder.buildkit.messages import Typed
+    from worker.builder.buildkit.messages import TypedAttrs
 
-    return parse_exporters([Typed(type=output.type, attrs=output.attrs) for output in outputs if output.type])
+    return parse_exporters([TypedAttrs(type=output.type, attrs=output.attrs) for output in outputs if output.type])
 
 
 def _create_trace_state(request: web.Request) -> StatusBuffer | None:

@@ -15,16 +15,16 @@ import msgspec
 from common.text.image_reference import parse_reference
 from worker.builder.base import (
     BuildEvent,
+    BuildPlanned,
     BuildStep,
-    Cached,
-    Done,
-    Failed,
-    Kept,
-    Log,
-    Planned,
-    Started,
-    Transfer,
-    Warned,
+    BuildWarning,
+    StageSaved,
+    StepCached,
+    StepCompleted,
+    StepFailed,
+    StepOutput,
+    StepStarted,
+    TransferProgress,
 )
 
 if TYPE_CHECKING:
@@ -52,9 +52,9 @@ class ClassicFormatter:
         self._announced_runs: set[str] = set()
 
     def __call__(self, event: BuildEvent) -> None:
-        if isinstance(event, Planned):
+        if isinstance(event, BuildPlanned):
             self._step_numbers = {step.id: step.number for step in event.steps}
-        elif isinstance(event, Warned):
+        elif isinstance(event, BuildWarning):
             self._emit({"stream": f"[Warning] {event.message}\n"})
         elif self._step_number(event.step):
             self._handle_step_event(event)
@@ -68,18 +68,20 @@ class ClassicFormatter:
             self._step_numbers[step.id] = self._step_numbers.get(step.inputs[0], 0) if step.inputs else 0
         return self._step_numbers.get(step.id, 0)
 
-    def _handle_step_event(self, event: Started | Cached | Log | Transfer | Done | Kept | Failed) -> None:
+    def _handle_step_event(
+        self, event: StepStarted | StepCached | StepOutput | TransferProgress | StepCompleted | StageSaved | StepFailed
+    ) -> None:
         step = event.step
-        if isinstance(event, Started):
+        if isinstance(event, StepStarted):
             self._report_step_header(step)
-        elif isinstance(event, Cached):
+        elif isinstance(event, StepCached):
             self._unannounced_runs.discard(step.id)
             self._emit_in_order(step, {"stream": " ---> Using cache\n"})
-        elif isinstance(event, Log):
+        elif isinstance(event, StepOutput):
             self._report_output(event)
-        elif isinstance(event, Transfer):
+        elif isinstance(event, TransferProgress):
             self._emit_in_order(step, dict(event.message))
-        elif isinstance(event, Kept):
+        elif isinstance(event, StageSaved):
             if event.id:
                 self._emit_in_order(step, {"aux": {"ID": event.id}})
             else:  # an unneeded stage failed, so its other steps never run
@@ -93,10 +95,10 @@ class ClassicFormatter:
             self._emit_in_order(step, {"stream": f"Step {step.number}/{step.total} : {step.text}\n"})
         else:
             self._emit_in_order(step, {"stream": f"# Executing a build trigger : {step.text}\n"})
-        if step.runs:
+        if step.runs_container:
             self._unannounced_runs.add(step.id)
 
-    def _report_output(self, event: Log) -> None:
+    def _report_output(self, event: StepOutput) -> None:
         self._announce_run(event.step)
         key = (event.step.id, event.stream)
         if key not in self._decoders:
@@ -112,11 +114,11 @@ class ClassicFormatter:
                 step, {"stream": f" ---> Running in {self._intermediate_containers.container_id(step)[:12]}\n"}
             )
 
-    def _report_step_result(self, event: Done | Failed) -> None:
+    def _report_step_result(self, event: StepCompleted | StepFailed) -> None:
         step = event.step
         self._announce_run(step)
         if (
-            isinstance(event, Done)
+            isinstance(event, StepCompleted)
             and step.id in self._announced_runs
             and not self._intermediate_containers.keep_succeeded
         ):
@@ -126,11 +128,11 @@ class ClassicFormatter:
                     "stream": f" ---> Removed intermediate container {self._intermediate_containers.container_id(step)[:12]}\n"
                 },
             )
-        if isinstance(event, Done):
+        if isinstance(event, StepCompleted):
             self._emit_in_order(step, {"stream": f" ---> {event.result}\n"})
         if not self._is_last_of_stage(step):
             self._advance(step)
-        if isinstance(event, Failed):
+        if isinstance(event, StepFailed):
             for number in sorted(self._buffered):
                 if number <= self._step_numbers[step.id]:
                     self._flush(number)
@@ -169,7 +171,7 @@ class TraceFormatter:
 
     def __call__(self, event: BuildEvent) -> None:
         self._trace_state(event)
-        if self._progress.pending_count < _MAX_PENDING_TRACES or isinstance(event, Failed):
+        if self._progress.pending_count < _MAX_PENDING_TRACES or isinstance(event, StepFailed):
             self._flush()
 
     def report_result(self, image: str, _: Sequence[str]) -> None:

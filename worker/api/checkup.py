@@ -49,9 +49,9 @@ async def _run_checkup(engine: Engine, manager: ManagerApi, checker: NodeChecker
             )
         result = msgspec.json.decode(data, type=ClusterCheckup)
         nodes, findings = result.nodes, result.findings
-        if result.silent.pop(checker.node_id, None):
+        if result.unreachable.pop(checker.node_id, None):
             nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(engine, checker, body)]
-        findings = [*findings, *result.silent.values()]
+        findings = [*findings, *result.unreachable.values()]
     except TimeoutError:
         timed_out = Unavailable(f"timed out after {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
         nodes, findings = (
@@ -69,7 +69,7 @@ async def _run_checkup(engine: Engine, manager: ManagerApi, checker: NodeChecker
 async def _check_local_node(engine: Engine, checker: NodeChecker, request: CheckupRequest) -> list[Finding]:
     """Diagnose only this node, for when no manager can reach it or it is not allowed to repair the others."""
     report = await build_doctor_report(
-        engine.networks, NetworkRequest(id="", repair=request.repair, whole=True), "", _no_wait, checker.run_checks
+        engine.networks, NetworkRequest(id="", repair=request.repair, all_checks=True), "", _no_wait, checker.run_checks
     )
     hostname = host.hostname()
     findings = [*report.findings, *map(network_finding, report.differences)]

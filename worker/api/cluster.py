@@ -33,13 +33,13 @@ async def forward_to_manager(
     request: web.Request,
     path: str,
     body: bytes | None = None,
-    more: Mapping[str, str] = _NO_HEADERS,
+    extra_headers: Mapping[str, str] = _NO_HEADERS,
 ) -> web.StreamResponse:
     """Forward a request to the manager and stream the response. Raises Unavailable, also on a node that has no manager."""
     manager.require_local_manager()
     return await manager.retry_while_starting(
-        lambda: _forward_once(manager, request, path, body, more),
-        readable=lambda: request.method == "GET" and not http.has_response_started(request),
+        lambda: _forward_once(manager, request, path, body, extra_headers),
+        is_repeatable=lambda: request.method == "GET" and not http.has_response_started(request),
     )
 
 
@@ -60,7 +60,7 @@ def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
         path = "/" + request.match_info["cluster_path"]
         publishes = request.method == "POST" and path.startswith((_SERVICES_PATH, _STACKS_PATH))
         return await forward_to_manager(
-            manager, request, path, more=_used_ports_header(engine) if publishes else _NO_HEADERS
+            manager, request, path, extra_headers=_used_ports_header(engine) if publishes else _NO_HEADERS
         )
 
     async def deploy(request: web.Request) -> web.StreamResponse:

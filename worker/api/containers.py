@@ -95,7 +95,7 @@ class _ContainerEndpoints:
             _container_config(body),
             host,
             body.networking_config,
-            flat_read_only=is_read_only_non_recursive(request),
+            non_recursive_read_only=is_read_only_non_recursive(request),
         )
         return json_response(
             {"Id": container.id, "Warnings": [*runtime_warnings, *warnings, *unknown_field_warnings(request)]}, 201
@@ -156,7 +156,7 @@ class _ContainerEndpoints:
         future = self._containers.wait(_container_ref(request), condition)
         chunks = _wait_result(future, with_error=condition != "removed")
         if request_version(request) >= (1, 30):
-            return await stream_response(request, chunks, whole=True)
+            return await stream_response(request, chunks, must_complete=True)
         async with while_connected(request), aclosing(chunks):
             return web.Response(body=await anext(chunks), content_type="application/json")
 

@@ -43,4 +43,4 @@ async def _parse_project(engine: Engine, request: web.Request) -> web.Response:
     file = await http.read_json(request, ComposeTextRequest)
     async with http.while_connected(request):
         deployment = await load_compose_text(engine, file.name, file.text)
-    return http.json_response({"deployment": replace(deployment, by=caller.current().name)})
+    return http.json_response({"deployment": replace(deployment, author=caller.current().name)})

@@ -77,9 +77,9 @@ async def visible_service_ids(query_manager: ManagerQuery) -> set[str]:
 
 def check_container_entry(name: str, location: ContainerLocation) -> None:
     """Raise Forbidden if the route enters a container that has privileges the caller's own containers could not have."""
-    if has_route_flag(name, ENTERS) and location.closed:
+    if has_route_flag(name, ENTERS) and location.denial_reason:
         raise Forbidden(
-            f"{location.task_name} {location.closed}, so access to it requires the admin role",
+            f"{location.task_name} {location.denial_reason}, so access to it requires the admin role",
             ("container", location.container_id),
         )
 

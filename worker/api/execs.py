@@ -64,18 +64,18 @@ class _ExecEndpoints:
         connection = socket_fd(request)
         client = await hijack(request, stream_content_type(request, multiplexed=not options.tty))
         with contextlib.suppress(ConnectionError):
-            await self._serve(client, instance, options, _attach_options(instance.wish, options), connection)
+            await self._serve(client, instance, options, _attach_options(instance.config, options), connection)
         return client
 
     async def start_websocket(self, request: web.Request) -> web.StreamResponse:
         """Start an exec over a WebSocket, for browsers. Messages carry the raw terminal bytes."""
         instance = self.execs.get_startable(request.match_info["id"])
-        client = WebSocketClient(takes_input=instance.wish.attach_stdin)
+        client = WebSocketClient(takes_input=instance.config.attach_stdin)
         await client.socket.prepare(request)
         try:
             with contextlib.suppress(ConnectionError):
                 # Always read, to detect a disconnect. No detach keys are needed: the user closes the page.
-                attach = AttachOptions(False, stdin=True, outputs=_output_streams(instance.wish))
+                attach = AttachOptions(False, stdin=True, outputs=_output_streams(instance.config))
                 await self._serve(client, instance, _ExecStartRequest(tty=True), attach)
         finally:
             self.execs.hang_up(instance)
@@ -102,7 +102,7 @@ class _ExecEndpoints:
         if outcome is AttachOutcome.DETACHED:
             self.execs.publish_detach(instance)
         elif outcome is AttachOutcome.ENDED:
-            await instance.over.wait()  # clients query the exit code right after the connection closes
+            await instance.exited.wait()  # clients query the exit code right after the connection closes
 
     async def resize(self, request: web.Request) -> web.StreamResponse:
         height, width = parse_console_size(request)
@@ -127,7 +127,7 @@ def _attach_options(spec: ExecRequest, options: _ExecStartRequest) -> AttachOpti
         stdin=spec.attach_stdin,
         outputs=_output_streams(spec),
         half_close=not spec.tty,
-        keys=parse_detach_keys(spec.detach_keys or DEFAULT_DETACH_KEYS) if spec.tty else b"",
+        detach_keys=parse_detach_keys(spec.detach_keys or DEFAULT_DETACH_KEYS) if spec.tty else b"",
     )
 
 

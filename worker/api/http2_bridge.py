@@ -39,7 +39,7 @@ class Http2Bridge:
 
 async def _relay_request(stream: Http2Stream, transport: _StreamTransport) -> None:
     chunked = not stream.peer_ended and "content-length" not in stream.headers
-    transport.feed(_encode_request_head(stream.headers, in_pieces=chunked))
+    transport.feed(_encode_request_head(stream.headers, chunked=chunked))
     with suppress(StreamLost):  # the response side fails too
         while data := await stream.read():
             await transport.wait_until_reading()
@@ -48,12 +48,12 @@ async def _relay_request(stream: Http2Stream, transport: _StreamTransport) -> No
             transport.feed(b"0\r\n\r\n")
 
 
-def _encode_request_head(headers: Mapping[str, str], *, in_pieces: bool) -> bytes:
+def _encode_request_head(headers: Mapping[str, str], *, chunked: bool) -> bytes:
     lines = [f"{headers[':method']} {headers[':path']} HTTP/1.0", f"host: {headers.get(':authority', '')}"]
     lines += [
         f"{name}: {value}" for name, value in headers.items() if name[0] != ":" and name not in _HOP_BY_HOP_HEADERS
     ]
-    if in_pieces:
+    if chunked:
         lines.append("transfer-encoding: chunked")
     return "\r\n".join(lines).encode("utf-8", "surrogateescape") + _END_OF_HEADERS
 

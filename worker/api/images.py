@@ -59,7 +59,10 @@ class _ImageEndpoints:
             raise InvalidArgument("conflicting options: identity requires manifests=1")
         shared = http.query_bool(request, "shared-size")
         rows = self._images.views.list_images(
-            filters, every=http.query_bool(request, "all"), shared=shared, whole=with_manifests
+            filters,
+            include_intermediate=http.query_bool(request, "all"),
+            shared_size=shared,
+            with_manifests=with_manifests,
         )
         return http.json_response(rows)
 
@@ -191,7 +194,7 @@ class _TransferEndpoints:
         for image in selection.images:
             self._images.publish_event("save", image, image)
         async with aclosing(save_images(self._images.components, selection)) as chunks:
-            return await http.stream_response(request, chunks, "application/x-tar", whole=True)
+            return await http.stream_response(request, chunks, "application/x-tar", must_complete=True)
 
     def _select(self, selection: SaveSelection, text: str) -> None:
         """Add images to the selection: an id without names, a full reference with that name, or a bare repository with all its tags."""
@@ -239,5 +242,5 @@ async def _download(url: str) -> AsyncIterator[bytes]:
 
 def _load_progress_line(step: LoadProgress) -> bytes:
     return json_line(
-        **progress_message("Loading layer", step.diff_id.removeprefix("sha256:")[:12], step.done, step.total)
+        **progress_message("Loading layer", step.diff_id.removeprefix("sha256:")[:12], step.bytes_done, step.total)
     )

@@ -85,7 +85,7 @@ class MetricsEndpoint:
         page.counters("sessions", "Manager sessions established", (), [((), metrics.sessions)])
         labels = ("kind", "outcome")
         page.counters("actions", "Task actions executed, by kind and outcome", labels, metrics.actions.items())
-        page.histograms("action_seconds", "Duration of task actions in seconds", "kind", metrics.spent)
+        page.histograms("action_seconds", "Duration of task actions in seconds", "kind", metrics.durations)
 
     def _add_engine_metrics(self, page: MetricsPage) -> None:
         states = Counter(container.state.status for container in self._engine.containers.list())

@@ -26,12 +26,12 @@ log = structlog.get_logger()
 class PublicEndpoints:
     """Serves the unauthenticated endpoints. Its middleware must run before authentication."""
 
-    def __init__(self, users: UserAuthenticator, *, page: bool = True) -> None:
+    def __init__(self, users: UserAuthenticator, *, dashboard_enabled: bool = True) -> None:
         self._users = users
         self._handlers = {("GET", SIGN_IN_PATH): self._get_provider, ("POST", SIGN_IN_PATH): self._sign_in}
         self._files: Mapping[str, bytes] = {}
-        self._dashboard_enabled = page
-        if not page:
+        self._dashboard_enabled = dashboard_enabled
+        if not dashboard_enabled:
             return
         self._handlers |= {
             ("POST", TICKET_PATH): self._issue_ticket,

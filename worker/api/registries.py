@@ -84,7 +84,7 @@ async def pull_image(engine: Engine, request: web.Request) -> web.StreamResponse
     platform = request.query.get("platform", "")
     all_tags = not (reference.tag or reference.digest)
     return await stream_json_messages(
-        request, engine.distribution.pull(reference, credentials, platform=platform, every_tag=all_tags)
+        request, engine.distribution.pull(reference, credentials, platform=platform, all_tags=all_tags)
     )
 
 
@@ -107,7 +107,7 @@ async def stream_json_messages(
             first = await anext(messages, None)
         lines = (json_line(**message) async for message in messages)
         return await http.stream_response(
-            request, with_error_line(json_line(**first) if first else b"", lines), whole=True
+            request, with_error_line(json_line(**first) if first else b"", lines), must_complete=True
         )
 
 

@@ -15,21 +15,21 @@ _PATH = "/shoal/v1/registry"
 
 class _RegistryAdminEndpoints:
     def __init__(self, directory: RegistryMetadata) -> None:
-        self._directory = directory
+        self._metadata = directory
 
     async def repositories(self, _: web.Request) -> web.Response:
-        return http.json_response(await self._directory.usage())
+        return http.json_response(await self._metadata.usage())
 
     async def tags(self, request: web.Request) -> web.Response:
         repository = request.query.get("repository", "")
         if not repository:
             raise InvalidArgument("missing required parameter 'repository'")
-        listing = await self._directory.list_names(registry_api.ListRequest(repository=repository))
-        if not listing.known:
+        listing = await self._metadata.list_names(registry_api.ListRequest(repository=repository))
+        if not listing.repository_exists:
             raise _repository_not_found(repository)
         rows = []
         for tag in listing.names:
-            manifest = (await self._directory.find_manifest(repository, tag)).manifest
+            manifest = (await self._metadata.find_manifest(repository, tag)).manifest
             if manifest is not None:
                 rows.append({"tag": tag, **msgspec.to_builtins(manifest)})
         return http.json_response(rows)
@@ -39,8 +39,8 @@ class _RegistryAdminEndpoints:
         repository, reference = request.query.get("repository", ""), request.query.get("reference", "")
         if not (repository and reference):
             raise InvalidArgument("parameters 'repository' and 'reference' are required")
-        result = await self._directory.delete(repository, reference)
-        if not result.known:
+        result = await self._metadata.delete(repository, reference)
+        if not result.repository_exists:
             raise _repository_not_found(repository)
         if not result.done:
             raise NotFound(f"manifest {reference} not found in repository {repository}", ("manifest", reference))
@@ -48,11 +48,11 @@ class _RegistryAdminEndpoints:
 
     async def collect(self, request: web.Request) -> web.Response:
         return http.json_response(
-            await self._directory.collect_garbage(await http.read_json(request, registry_api.CollectGarbage))
+            await self._metadata.collect_garbage(await http.read_json(request, registry_api.CollectGarbage))
         )
 
     async def configure(self, request: web.Request) -> web.Response:
-        await self._directory.configure(await http.read_json(request, registry_api.ConfigureRequest))
+        await self._metadata.configure(await http.read_json(request, registry_api.ConfigureRequest))
         return http.empty_response()
 
 

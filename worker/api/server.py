@@ -39,13 +39,13 @@ def create_api_app(
     routes: Iterable[web.RouteDef],
     authenticate: Middleware = authenticate_local,
     audit: AuditLog | None = None,
-    page: Middleware | None = None,
+    public_endpoints: Middleware | None = None,
 ) -> web.Application:
     """Build the application, with each route under "/" and "/v{version}". `public_endpoints` runs before `authenticate`."""
     app = http.create_application()
     app.middlewares.insert(0, _close_if_unauthorized)
-    if page is not None:
-        app.middlewares.append(page)
+    if public_endpoints is not None:
+        app.middlewares.append(public_endpoints)
         app.on_response_prepare.append(dashboard.add_security_headers)
     app.middlewares.extend([origin_checks.reject_cross_origin, authenticate, unauthenticated.keep_open])
     if audit is not None:

@@ -150,7 +150,7 @@ def _attach_options(request: web.Request, container: Container, *, multiplexed: 
         stdin=query_bool(request, "stdin") and container.config.open_stdin,
         outputs={1} if tty and outputs else outputs,
         half_close=container.config.stdin_once and not tty,
-        keys=keys if tty else b"",
+        detach_keys=keys if tty else b"",
     )
 
 

@@ -20,6 +20,6 @@ async def collect_web_metrics(engine: Engine) -> MetricsPage:
     )
     failed = [((service,), stats.failed) for service, stats in by_service.items()]
     page.counters("errors", "Failed connections to and responses from the service's tasks", ("service",), failed)
-    means = {service: stats.seconds for service, stats in by_service.items()}
+    means = {service: stats.mean_latency for service, stats in by_service.items()}
     page.gauges("answer_seconds", "Recent average response time of the service's tasks, in seconds", "service", means)
     return page

@@ -34,7 +34,7 @@ class ArchiveContexts:
             head += chunk
             if len(head) > _MAX_BUFFERED_SIZE:
                 text = await receive_context(prepend_bytes(bytes(head), body), directory, name, helpers, max_size)
-                return text, BuildContext(folder=directory, identity=digest.hexdigest())
+                return text, BuildContext(directory=directory, identity=digest.hexdigest())
         identity = digest.hexdigest()
         lock, unpacked = asyncio.Lock(), ""
 
@@ -52,7 +52,7 @@ class ArchiveContexts:
             self._dockerfiles[identity] = text
         if len(self._dockerfiles) > _MAX_CACHED:
             del self._dockerfiles[next(iter(self._dockerfiles))]
-        return text, BuildContext(folder=directory, identity=identity, fill=fill)
+        return text, BuildContext(directory=directory, identity=identity, populate=fill)
 
 
 async def _tee_chunks(chunks: AsyncIterator[bytes], on_chunk: Callable[[bytes], None]) -> AsyncIterator[bytes]:

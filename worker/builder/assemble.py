@@ -24,12 +24,12 @@ from worker.images.layers import Layer
 
 
 async def assemble_image(
-    build: Build, result: StageResult, created: datetime, latest: datetime | None = None
+    build: Build, result: StageResult, created: datetime, max_time: datetime | None = None
 ) -> StoredImage:
     """Add the image to the store. `created` dates the image and steps without a snapshot; new times are capped at `max_time`."""
 
     def clamp_time(timestamp: datetime) -> datetime:
-        return min(timestamp, latest) if latest else timestamp
+        return min(timestamp, max_time) if max_time else timestamp
 
     layers = await _ensure_layers(build, result.stack)
     history = list(result.image.history)  # the base image's entries are unchanged
@@ -44,39 +44,39 @@ async def assemble_image(
         rootfs=RootFS(diff_ids=[layer.diff_id for layer in layers]),
         history=history,
     )
-    return await build.tools.images.components.add_image(build.hold, encode_config(image), layers)
+    return await build.components.images.components.add_image(build.layer_pins, encode_config(image), layers)
 
 
 async def _ensure_layers(build: Build, stack: LayerStack) -> list[Layer]:
     """Return the stack's layers, lowest first, concurrently packing the snapshots that are not layers yet."""
-    tools, store = build.tools, build.tools.images.components.layers
-    build.hold.add(*stack.base)
+    components, store = build.components, build.components.images.components.layers
+    build.layer_pins.add(*stack.base)
     layers = [store.get(chain) for chain in stack.base]
     async with AsyncExitStack() as locks:
         for id in stack.snapshots:  # if two builds need the same layer, only one creates it
-            await locks.enter_async_context(tools.steps[id])
-        changed = [tools.snapshots[id] for id in stack.snapshots if not tools.snapshots[id].is_empty]
-        build.hold.add(*(snapshot.chain for snapshot in changed if snapshot.chain))
+            await locks.enter_async_context(components.step_locks[id])
+        changed = [components.snapshots[id] for id in stack.snapshots if not components.snapshots[id].is_empty]
+        build.layer_pins.add(*(snapshot.chain for snapshot in changed if snapshot.chain))
         if all(snapshot.chain for snapshot in changed):
             return [*layers, *(store.get(snapshot.chain) for snapshot in changed)]
-        directory = await locks.enter_async_context(tools.bench.temp_dir())
+        directory = await locks.enter_async_context(components.overlays.temp_dir())
         packed = await _pack_snapshots(build, [snapshot for snapshot in changed if not snapshot.chain], directory)
         for snapshot in changed:
             if snapshot.chain:
                 layers.append(store.get(snapshot.chain))
                 continue
-            parent, diff = layers[-1].chain if layers else "", tools.layout.diff_dir(snapshot.id)
-            async with tools.snapshots.prevent_moves([snapshot.id]):
+            parent, diff = layers[-1].chain if layers else "", components.layout.diff_dir(snapshot.id)
+            async with components.snapshots.prevent_moves([snapshot.id]):
                 layer = await store.adopt_extracted(
-                    build.hold, parent, diff, directory / snapshot.id, packed[snapshot.id]
+                    build.layer_pins, parent, diff, directory / snapshot.id, packed[snapshot.id]
                 )
-                tools.snapshots.record_layer(snapshot.id, layer.chain)
+                components.snapshots.record_layer(snapshot.id, layer.chain)
             layers.append(layer)
     return layers
 
 
 async def _pack_snapshots(build: Build, snapshots: Sequence[Snapshot], directory: Path) -> dict[str, dict[str, Any]]:
-    layout = build.tools.layout
+    layout = build.components.layout
     jobs = (
         build.helpers.run("pack", upper=str(layout.diff_dir(snapshot.id)), blob=str(directory / snapshot.id))
         for snapshot in snapshots
@@ -87,8 +87,8 @@ async def _pack_snapshots(build: Build, snapshots: Sequence[Snapshot], directory
 
 async def squash_stage(build: Build, result: StageResult) -> StageResult:
     """Merge the build's snapshots into one. The history keeps its entries and gains one for the merged layer."""
-    snapshots, key = build.tools.snapshots, cache_key("squash", result.identity)
-    async with build.tools.steps[key]:
+    snapshots, key = build.components.snapshots, cache_key("squash", result.identity)
+    async with build.components.step_locks[key]:
         cached = None if build.request.no_cache else snapshots.find(key)
         snapshot = build.pin_snapshot(
             snapshots.record_hit(cached) if cached else await _merge_snapshots(build, result.stack, key)
@@ -104,15 +104,15 @@ async def squash_stage(build: Build, result: StageResult) -> StageResult:
 
 async def _merge_snapshots(build: Build, stack: LayerStack, key: str) -> Snapshot:
     """Replay each step's changes on an overlay of the base image, whose upper directory then holds the net difference."""
-    tools, base = build.tools, LayerStack(stack.base)
+    components, base = build.components, LayerStack(stack.base)
     async with AsyncExitStack() as cleanup:
         for id in stack.snapshots:  # another build that packs them would move their directories
-            await cleanup.enter_async_context(tools.steps[id])
+            await cleanup.enter_async_context(components.step_locks[id])
         # The files of layers stored as file system images are accessible only while they are mounted.
-        await cleanup.enter_async_context(tools.bench.open(stack))
-        overlay = await cleanup.enter_async_context(tools.bench.open(base))
-        names = reversed(tools.snapshots.lower_links(LayerStack(snapshots=stack.snapshots)))
-        uppers = [str(tools.layout.links / name) for name in names]
+        await cleanup.enter_async_context(components.overlays.open(stack))
+        overlay = await cleanup.enter_async_context(components.overlays.open(base))
+        names = reversed(components.snapshots.lower_links(LayerStack(snapshots=stack.snapshots)))
+        uppers = [str(components.layout.links / name) for name in names]
         await build.helpers.run("merge", root=str(overlay.root), uppers=uppers)
         await overlay.unmount()
-        return tools.snapshots.commit(overlay.upper if any(overlay.upper.iterdir()) else None, key, base, "squash")
+        return components.snapshots.commit(overlay.upper if any(overlay.upper.iterdir()) else None, key, base, "squash")

@@ -42,11 +42,11 @@ class BuildContext(msgspec.Struct, frozen=True, kw_only=True):
     * `fetch_full`: fetches the full context, if this one has only the paths that the Dockerfile reads (see context_paths.py).
     """
 
-    folder: Path
+    directory: Path
     ignore: tuple[str, ...] | None = None
     identity: str = ""
-    fill: Callable[[], Awaitable[None]] | None = None
-    whole: Callable[[], Awaitable[BuildContext]] | None = None
+    populate: Callable[[], Awaitable[None]] | None = None
+    fetch_full: Callable[[], Awaitable[BuildContext]] | None = None
 
 
 class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -135,28 +135,28 @@ class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
     stage: str = ""
     stage_number: int = 0
     stage_total: int = 0
-    runs: bool = False  # true for RUN
+    runs_container: bool = False  # true for RUN
     line: int = 0  # 1-based Dockerfile line, or 0 if none
 
 
-class Planned(msgspec.Struct, frozen=True, tag=True):
+class BuildPlanned(msgspec.Struct, frozen=True):
     """The first event of a build, which lists all planned steps in Dockerfile order."""
 
     steps: tuple[BuildStep, ...]
 
 
-class Started(msgspec.Struct, frozen=True, tag=True):
+class StepStarted(msgspec.Struct, frozen=True):
     step: BuildStep
     at: datetime
 
 
-class Cached(msgspec.Struct, frozen=True, tag=True):
-    """The step's result was found in the cache. A Done event follows."""
+class StepCached(msgspec.Struct, frozen=True):
+    """The step's result was found in the cache. A StepCompleted event follows."""
 
     step: BuildStep
 
 
-class Log(msgspec.Struct, frozen=True, tag=True):
+class StepOutput(msgspec.Struct, frozen=True):
     """A chunk of a step's output, not split on lines. `stream` is 1 for stdout and 2 for stderr."""
 
     step: BuildStep
@@ -164,7 +164,7 @@ class Log(msgspec.Struct, frozen=True, tag=True):
     data: bytes
 
 
-class Transfer(msgspec.Struct, frozen=True, tag=True):
+class TransferProgress(msgspec.Struct, frozen=True):
     """Reports the progress of a layer pull or a download, in bytes. `total` is 0 if unknown."""
 
     step: BuildStep
@@ -175,7 +175,7 @@ class Transfer(msgspec.Struct, frozen=True, tag=True):
     message: dict[str, object] = {}  # the original Docker progress message, if any
 
 
-class Done(msgspec.Struct, frozen=True, tag=True):
+class StepCompleted(msgspec.Struct, frozen=True):
     """The step finished. `result` is a 12-digit hex id of its output, for display."""
 
     step: BuildStep
@@ -183,14 +183,14 @@ class Done(msgspec.Struct, frozen=True, tag=True):
     result: str = ""
 
 
-class Kept(msgspec.Struct, frozen=True, tag=True):
+class StageSaved(msgspec.Struct, frozen=True):
     """The non-target stage ending with this step was saved as image `id`, which is empty if an unneeded stage failed."""
 
     step: BuildStep
     id: str
 
 
-class Failed(msgspec.Struct, frozen=True, tag=True):
+class StepFailed(msgspec.Struct, frozen=True):
     """The step failed; `Builder.build` raises the same error. `code` is the command's exit code, or 0 for other errors."""
 
     step: BuildStep
@@ -199,14 +199,24 @@ class Failed(msgspec.Struct, frozen=True, tag=True):
     code: int = 0
 
 
-class Warned(msgspec.Struct, frozen=True, tag=True):
+class BuildWarning(msgspec.Struct, frozen=True):
     """A warning about the Dockerfile. `line` is 1-based, or 0 if no line applies."""
 
     message: str
     line: int = 0
 
 
-BuildEvent = Planned | Started | Cached | Log | Transfer | Done | Kept | Failed | Warned
+BuildEvent = (
+    BuildPlanned
+    | StepStarted
+    | StepCached
+    | StepOutput
+    | TransferProgress
+    | StepCompleted
+    | StageSaved
+    | StepFailed
+    | BuildWarning
+)
 
 
 class ProgressCallback(Protocol):

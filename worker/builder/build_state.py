@@ -55,12 +55,12 @@ class BuilderComponents:
     layout: BuildLayout
     snapshots: SnapshotStore
     caches: CacheMounts
-    bench: StepOverlays
+    overlays: StepOverlays
     containers: CommandRunner
-    spare: WarmHelper = field(default_factory=WarmHelper)
+    warm_helper: WarmHelper = field(default_factory=WarmHelper)
     digests: DigestCache = field(default_factory=DigestCache)
     # by cache key, so concurrent builds run an identical step once
-    steps: KeyedLocks = field(default_factory=KeyedLocks)
+    step_locks: KeyedLocks = field(default_factory=KeyedLocks)
 
 
 @dataclass(frozen=True)
@@ -75,14 +75,14 @@ class StageResult:
     identity: str
     args: Mapping[str, str] = field(default_factory=dict)
     history: tuple[tuple[str, Snapshot | None], ...] = ()
-    unchanged: str = ""
+    reused_image: str = ""
 
 
 @dataclass(frozen=True)
 class Build:
     """The state of one running build."""
 
-    tools: BuilderComponents
+    components: BuilderComponents
     request: BuildRequest
     context: BuildContext | None
     client: BuildClient
@@ -93,16 +93,16 @@ class Build:
     helpers: HelperPool
     sandboxes: SandboxPool
     bases: BaseImages
-    hold: PinSet
-    leftovers: IntermediateContainers | None = None
-    held: list[str] = field(default_factory=list)
+    layer_pins: PinSet
+    intermediates: IntermediateContainers | None = None
+    pinned_snapshots: list[str] = field(default_factory=list)
     stages: dict[int, asyncio.Task[StageResult]] = field(default_factory=dict)
 
     async def wait_for_stage(self, number: int) -> StageResult:
         """Wait for a stage's result. If a required stage fails, block until canceled; an unneeded stage's error is raised."""
         task = self.stages[number]
         await asyncio.wait([task])
-        if number in self.plan.spare:
+        if number in self.plan.unneeded:
             return task.result()
         if task.cancelled() or task.exception():
             await asyncio.get_running_loop().create_future()
@@ -110,8 +110,8 @@ class Build:
 
     def pin_snapshot(self, snapshot: Snapshot) -> Snapshot:
         """Pin a snapshot until the build ends."""
-        self.tools.snapshots.pin([snapshot.id])
-        self.held.append(snapshot.id)
+        self.components.snapshots.pin([snapshot.id])
+        self.pinned_snapshots.append(snapshot.id)
         return snapshot
 
 

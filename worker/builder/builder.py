@@ -64,7 +64,7 @@ class LocalBuilder:
         snapshots = SnapshotStore(layout, images.components.layers)
         self._events = events
         self._images = images
-        self._tools = BuilderComponents(
+        self._components = BuilderComponents(
             settings=settings,
             images=images,
             networks=networks,
@@ -72,24 +72,24 @@ class LocalBuilder:
             layout=layout,
             snapshots=snapshots,
             caches=CacheMounts(layout),
-            bench=StepOverlays(layout, snapshots, images.components.roots.erofs_mounts),
+            overlays=StepOverlays(layout, snapshots, images.components.roots.erofs_mounts),
             containers=CommandRunner(settings, runtime),
         )
-        self.cache = BuildCache(self._tools)
+        self.cache = BuildCache(self._components)
         self._active_builds: set[asyncio.Task[object]] = set()  # tasks that hold a workspace
         images.components.garbage.layer_root_providers.append(snapshots.referenced_chains)
 
     def load(self) -> None:
         """Load the build cache, so that image garbage collection keeps the layers it refers to."""
-        self._tools.layout.create_dirs()
-        self._tools.snapshots.load()
+        self._components.layout.create_dirs()
+        self._components.snapshots.load()
 
     async def start_up(self) -> None:
         """Clean up after builds that were running when the daemon died."""
-        await self._tools.containers.start_up()
-        self._tools.snapshots.start_up()
-        self._tools.caches.start_up()
-        await self._tools.bench.start_up()
+        await self._components.containers.start_up()
+        self._components.snapshots.start_up()
+        self._components.caches.start_up()
+        await self._components.overlays.start_up()
 
     async def run(self) -> None:
         await self.cache.run()
@@ -100,11 +100,11 @@ class LocalBuilder:
                 task.cancel()
         if self._active_builds:
             await asyncio.wait(self._active_builds, timeout=_SHUTDOWN_TIMEOUT)
-        await self._tools.spare.aclose()
-        self._tools.bench.close()
+        await self._components.warm_helper.aclose()
+        self._components.overlays.close()
 
     def helper_pool(self) -> HelperPool:
-        return HelperPool(self._tools.spare)
+        return HelperPool(self._components.warm_helper)
 
     @asynccontextmanager
     async def workspace(self) -> AsyncIterator[Path]:
@@ -112,7 +112,7 @@ class LocalBuilder:
         assert task is not None
         self._active_builds.add(task)
         try:
-            async with self._tools.bench.temp_dir() as directory:
+            async with self._components.overlays.temp_dir() as directory:
                 yield directory
         finally:
             self._active_builds.discard(task)
@@ -120,9 +120,12 @@ class LocalBuilder:
     @asynccontextmanager
     async def persistent_workspace(self, name: str) -> AsyncIterator[Path]:
         """Provide a directory that persists for the current boot only: it is never synced, so a power loss could corrupt it."""
-        id = f"{name} (boot {self._tools.snapshots.boot_id[:8]})"
+        id = f"{name} (boot {self._components.snapshots.boot_id[:8]})"
         try:
-            async with self._tools.caches.acquire(id, "private", (0, 0), 0o700, LOCAL_SOURCE_KIND) as (directory, _):
+            async with self._components.caches.acquire(id, "private", (0, 0), 0o700, LOCAL_SOURCE_KIND) as (
+                directory,
+                _,
+            ):
                 yield directory
         finally:
             self.cache.schedule_maintenance()  # it can be measured only now that it is released
@@ -131,7 +134,7 @@ class LocalBuilder:
     async def mount_image(self, image: str) -> AsyncIterator[Path]:
         """Mount an image's root file system. Writes to it are discarded when the block exits."""
         stack = LayerStack(tuple(self._images.find(image).chains))
-        async with self._tools.bench.open(stack) as overlay:
+        async with self._components.overlays.open(stack) as overlay:
             yield overlay.root
 
     async def build(
@@ -144,7 +147,7 @@ class LocalBuilder:
         leftovers: IntermediateContainers | None = None,
     ) -> str:
         request, names = _normalize_request(request), [_parse_tag(text) for text in request.tags]
-        latest = parse_source_date_epoch(request.args)
+        max_time = parse_source_date_epoch(request.args)
         args, plan = _plan_build(request)
         reporter = BuildReporter(plan, progress)
         if plan.unused_args:
@@ -154,46 +157,46 @@ class LocalBuilder:
             if helpers is None:
                 helpers = await stack.enter_async_context(self.helper_pool())
             pins = stack.enter_context(self._images.components.pins.pin_scope())
-            users = self._tools.containers.users
+            users = self._components.containers.users
             sandboxes = SandboxPool(
-                self._tools.networks, request.extra_hosts, str(users.namespace_path) if users.ids else ""
+                self._components.networks, request.extra_hosts, str(users.namespace_path) if users.ids else ""
             )
             build = Build(
-                tools=self._tools, request=request, context=context, client=client, plan=plan, args=args,
-                platform=request.platform, reporter=reporter, hold=pins,
+                components=self._components, request=request, context=context, client=client, plan=plan, args=args,
+                platform=request.platform, reporter=reporter, layer_pins=pins,
                 helpers=helpers,
                 sandboxes=await stack.enter_async_context(sandboxes),
-                bases=BaseImages(self._images, self._tools.distribution, request, client, pins),
-                leftovers=leftovers,
+                bases=BaseImages(self._images, self._components.distribution, request, client, pins),
+                intermediates=leftovers,
             )  # fmt: skip
-            stack.callback(self._tools.snapshots.unpin, build.held)
+            stack.callback(self._components.snapshots.unpin, build.pinned_snapshots)
             await _apply_dockerignore(build)
             try:
-                await run_stages(build, lambda stage: self._save_stage_image(build, stage, latest))
-                stored = await self._export(build, build.stages[plan.target.number].result(), names, latest)
+                await run_stages(build, lambda stage: self._save_stage_image(build, stage, max_time))
+                stored = await self._export(build, build.stages[plan.target.number].result(), names, max_time)
             finally:
                 self.cache.schedule_maintenance()
         return stored.id
 
-    async def _save_stage_image(self, build: Build, stage: Stage, latest: datetime | None) -> None:
-        stored = await self._create_image(build, await build.wait_for_stage(stage.number), latest)
+    async def _save_stage_image(self, build: Build, stage: Stage, max_time: datetime | None) -> None:
+        stored = await self._create_image(build, await build.wait_for_stage(stage.number), max_time)
         build.reporter.report_stage_image(stage, stored.id)
 
-    async def _create_image(self, build: Build, result: StageResult, latest: datetime | None) -> StoredImage:
-        if result.unchanged and latest is None:
-            return self._images.find(result.unchanged)
-        stored = await assemble_image(build, result, self._creation_record(build, result).created_at, latest)
+    async def _create_image(self, build: Build, result: StageResult, max_time: datetime | None) -> StoredImage:
+        if result.reused_image and max_time is None:
+            return self._images.find(result.reused_image)
+        stored = await assemble_image(build, result, self._creation_record(build, result).created_at, max_time)
         self._images.publish_event("create", stored.id, stored.id)
         return stored
 
     async def _export(
-        self, build: Build, result: StageResult, names: list[Reference], latest: datetime | None
+        self, build: Build, result: StageResult, names: list[Reference], max_time: datetime | None
     ) -> StoredImage:
         step = build.reporter.unplanned_step("exporting to image", after=build.reporter.last_step(build.plan.target))
         async with build.reporter.track_step(step) as reporter:
-            if build.request.squash and not (result.unchanged and latest is None):
+            if build.request.squash and not (result.reused_image and max_time is None):
                 result = await squash_stage(build, result)
-            stored = await self._create_image(build, result, latest)
+            stored = await self._create_image(build, result, max_time)
             for name in names:
                 self._images.tag(stored, name)
             reporter.result = stored.id.removeprefix("sha256:")[:12]
@@ -203,8 +206,8 @@ class LocalBuilder:
         """Return the cache record that dates this image, so that an identical build keeps the creation time and the image id."""
         lines = [text for text, _ in result.history]
         key = cache_key("image", result.identity, msgspec.to_builtins(result.image), lines)
-        cached = None if build.request.no_cache else self._tools.snapshots.find(key)
-        return build.pin_snapshot(cached or self._tools.snapshots.commit(None, key, result.stack, "image"))
+        cached = None if build.request.no_cache else self._components.snapshots.find(key)
+        return build.pin_snapshot(cached or self._components.snapshots.commit(None, key, result.stack, "image"))
 
 
 def _normalize_request(request: BuildRequest) -> BuildRequest:
@@ -263,4 +266,4 @@ async def _apply_dockerignore(build: Build) -> None:
     contexts = [build.context, *(named for named in build.request.contexts.values() if isinstance(named, BuildContext))]
     for context in contexts:
         if context is not None and context.ignore:
-            await build.helpers.run("leave_out", root=str(context.folder), patterns=list(context.ignore))
+            await build.helpers.run("leave_out", root=str(context.directory), patterns=list(context.ignore))

@@ -134,7 +134,7 @@ class CommandRunner:
         profile = await self._runtime.seccomp.resolve(_seccomp_profile(tuple(granted)))
         process: dict[str, Any] = {
             "terminal": False,
-            "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.additional},
+            "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.additional_gids},
             "args": command.args,
             "env": _with_home(command.env, identity.home),
             "cwd": command.cwd,

@@ -52,7 +52,7 @@ async def unpack_context(body: AsyncIterator[bytes], directory: Path, helpers: H
         raise InvalidArgument("build context is empty: send a tar archive that contains a Dockerfile")
     if not detect_compression(head) and not _is_tar(head):
         return await _read_bare_dockerfile(head, body)
-    await helpers.run("unpack", prepend_bytes(head, body), folder=str(directory), max_bytes=max_size)
+    await helpers.run("unpack", prepend_bytes(head, body), directory=str(directory), max_bytes=max_size)
     return None
 
 
@@ -184,15 +184,15 @@ async def resolve_named_contexts(
             contexts[name] = source.removeprefix(IMAGE_SCHEME)
         elif source.startswith(DIRECTORY_SCHEME):
             _move_top_level_dir(upload_dir, source.removeprefix(DIRECTORY_SCHEME), directory)
-            contexts[name] = BuildContext(folder=directory)
+            contexts[name] = BuildContext(directory=directory)
         elif repository := parse_git(source):
             directory.mkdir()
-            contexts[name] = BuildContext(folder=await clone_source(repository, directory, client))
+            contexts[name] = BuildContext(directory=await clone_source(repository, directory, client))
         elif is_download_url(source):
             directory.mkdir()
             if await unpack_context(fetch_remote(source), directory, helpers, max_size) is not None:
                 raise InvalidArgument(f"build context {name!r} at {source} is not a tar archive")
-            contexts[name] = BuildContext(folder=directory)
+            contexts[name] = BuildContext(directory=directory)
         else:
             raise Unsupported(
                 f"unsupported source {source!r} for build context {name!r}: use a directory, a git repository, the "

@@ -37,7 +37,7 @@ class _CopyStep:
 
     def __init__(self, stage: StageRunner, running: StepReporter, one: ins.Copy, stack: AsyncExitStack) -> None:
         self._stage = stage
-        self._running = running
+        self._reporter = running
         self._instruction = one
         self._stack = stack
         self._job: dict[str, Any] = {}
@@ -60,7 +60,7 @@ class _CopyStep:
 
         async def execute(commit: CommitChanges) -> Snapshot:
             job = await self._prepare_job()
-            async with self._stage.build.tools.bench.open(self._stage.stack) as overlay:
+            async with self._stage.build.components.overlays.open(self._stage.stack) as overlay:
                 await self._stage.build.helpers.run(
                     "copy", **job, root=str(overlay.root), target=self._target, owner=self._owner, mode=self._mode,
                     unpack=unpack,
@@ -69,17 +69,21 @@ class _CopyStep:
                 return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
         key = cache_key("copy", self._stage.identity, inputs)
-        await self._stage.run_with_cache(self._running, key, self._history_line(summary), execute)
+        await self._stage.run_with_cache(self._reporter, key, self._history_line(summary), execute)
 
     async def _digest(self) -> dict[str, Any]:
         """Return the digest of the sources. It is memoized if their origin is immutable."""
-        cache, key = self._stage.build.tools.digests, ""
+        cache, key = self._stage.build.components.digests, ""
         instr = self._instruction
         patterns = [] if instr.heredocs else [self._stage.state.expand(text) for text in instr.sources]
         is_remote = any(
             is_url(text) or (instr.adds and _parse_git_source(text, "", keep_git=False)) for text in patterns
         )
-        if patterns and not is_remote and (identity := await origin_identity(self._stage, instr.origin, self._running)):
+        if (
+            patterns
+            and not is_remote
+            and (identity := await origin_identity(self._stage, instr.origin, self._reporter))
+        ):
             key = cache_key("digest", identity, patterns, self._exclude, instr.parents, self._owner, bool(instr.origin))
             if key in cache:
                 return cache[key]
@@ -90,7 +94,7 @@ class _CopyStep:
 
     async def _prepare_job(self) -> dict[str, Any]:
         if not self._job:
-            sources = await _prepare_sources(self._stage, self._running, self._instruction, self._stack)
+            sources = await _prepare_sources(self._stage, self._reporter, self._instruction, self._stack)
             self._job = {
                 "sources": sources,
                 "exclude": self._exclude,
@@ -114,7 +118,7 @@ async def run_workdir(stage: StageRunner, reporter: StepReporter, instr: ins.Wor
     key = cache_key("workdir", stage.identity, target, user)
 
     async def execute(commit: CommitChanges) -> Snapshot:
-        async with stage.build.tools.bench.open(stage.stack) as overlay:
+        async with stage.build.components.overlays.open(stage.stack) as overlay:
             await stage.build.helpers.run("folder", root=str(overlay.root), target=target, owner=user)
             await overlay.unmount()
             return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
@@ -133,7 +137,7 @@ async def _prepare_sources(
         heredoc = instr.find_heredoc(word)
         text = word if heredoc else state.expand(word)
         if heredoc:
-            temp_dir, name = await stack.enter_async_context(stage.build.tools.bench.temp_dir()), heredoc.name
+            temp_dir, name = await stack.enter_async_context(stage.build.components.overlays.temp_dir()), heredoc.name
             data = heredoc.content
             if heredoc.expand:
                 data = expand_heredoc(data, state.variables(), state.escape)
@@ -143,13 +147,13 @@ async def _prepare_sources(
         elif instr.adds and (
             repository := _parse_git_source(text, state.expand(instr.checksum), keep_git=instr.keep_git)
         ):
-            temp_dir = await stack.enter_async_context(stage.build.tools.bench.temp_dir())
+            temp_dir = await stack.enter_async_context(stage.build.components.overlays.temp_dir())
             checkout = await clone_source(repository, temp_dir, stage.build.client)
             sources.append({"root": str(checkout), "pattern": "."})
         elif is_url(text):
             if not instr.adds:
                 raise InvalidArgument(f"source can't be a URL for COPY: {text}")
-            temp_dir = await stack.enter_async_context(stage.build.tools.bench.temp_dir())
+            temp_dir = await stack.enter_async_context(stage.build.components.overlays.temp_dir())
             name = await download(text, temp_dir, state.expand(instr.checksum), reporter)
             sources.append({"root": str(temp_dir), "pattern": name})
         else:
@@ -177,11 +181,11 @@ async def open_origin(stage: StageRunner, origin: str, reporter: StepReporter) -
     if not origin and named is None:
         raise InvalidArgument("cannot copy from the build context: the client did not send one")
     if isinstance(named, BuildContext):
-        if named.fill:
-            await named.fill()
-        yield named.folder
+        if named.populate:
+            await named.populate()
+        yield named.directory
         return
-    async with build.tools.bench.open(
+    async with build.components.overlays.open(
         await origin_stack(build, stage.stage.number, origin, named, reporter)
     ) as overlay:
         yield overlay.root
@@ -203,14 +207,14 @@ async def origin_identity(stage: StageRunner, origin: str, reporter: StepReporte
 
 async def origin_stack(build: Build, stage: int, origin: str, named: str | None, reporter: StepReporter) -> LayerStack:
     """Return the layers of the stage or image that `origin`, or the named context `named`, refers to."""
-    number = find_stage_number(build.plan.every, origin, stage) if named is None else None
+    number = find_stage_number(build.plan.all_stages, origin, stage) if named is None else None
     if number is not None:
         return (await build.wait_for_stage(number)).stack
     name = (named or origin).removeprefix("docker-image://")
     try:
         image = await build.bases.resolve(name, build.request.platform, reporter)
     except ShoalError as error:
-        if suggestion := closest_match(name, [other.name for other in build.plan.every[:stage] if other.name]):
+        if suggestion := closest_match(name, [other.name for other in build.plan.all_stages[:stage] if other.name]):
             error.message += f" (did you mean stage {suggestion}?)"
         raise
     return LayerStack(tuple(image.chains))

@@ -70,10 +70,10 @@ async def fetch_repository(source: GitSource, into: Path, environment: Mapping[s
     checkout = into / "part"
     checkout.mkdir()
     failure, refs = await _run_git(ls_remote_command(source, checkout), environment, _LIST_REFS_TIMEOUT)
-    if not failure and await _run_all(fetch_commands(source, checkout, refs, whole=False), environment):
+    if not failure and await _run_all(fetch_commands(source, checkout, refs, full_history=False), environment):
         checkout = into / "whole"
         checkout.mkdir()
-        failure = await _run_all(fetch_commands(source, checkout, refs, whole=True), environment)
+        failure = await _run_all(fetch_commands(source, checkout, refs, full_history=True), environment)
     if failure:
         raise InvalidArgument(f"failed to fetch {source.url}: {failure}")
     return checkout

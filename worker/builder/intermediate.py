@@ -38,10 +38,10 @@ log = structlog.get_logger()
 class IntermediateContainers:
     """The intermediate containers of one build. `keep_succeeded` and `keep_failed` select which ones are kept."""
 
-    def __init__(self, containers: Containers, *, succeeded: bool, failed: bool) -> None:
+    def __init__(self, containers: Containers, *, keep_succeeded: bool, keep_failed: bool) -> None:
         self.containers = containers
-        self.keep_succeeded = succeeded
-        self.keep_failed = failed
+        self.keep_succeeded = keep_succeeded
+        self.keep_failed = keep_failed
         self._ids: dict[str, str] = {}
 
     def container_id(self, step: BuildStep) -> str:
@@ -54,10 +54,10 @@ class RunRecorder:
 
     def __init__(self, stage: StageRunner, running: StepReporter, words: list[str], network: str) -> None:
         self._stage = stage
-        self._running = running
+        self._reporter = running
         self._argv = words
         self._network = network
-        self._intermediates = stage.build.leftovers
+        self._intermediates = stage.build.intermediates
         self._log_file: IO[bytes] | None = None
         self._started_at: datetime | None = None
 
@@ -71,12 +71,12 @@ class RunRecorder:
     def start(self) -> None:
         """Start recording. Not called for a cached command."""
         if self._intermediates:
-            directory = self._stage.build.tools.layout.work_dir
+            directory = self._stage.build.components.layout.work_dir
             self._log_file = tempfile.TemporaryFile(dir=directory, buffering=0)  # noqa: SIM115 - __exit__ closes it
         self._started_at = datetime.now(UTC)
 
     def write_output(self, stream: int, data: bytes) -> None:
-        self._running.report_output(stream, data)
+        self._reporter.report_output(stream, data)
         if self._log_file:
             with suppress(OSError):  # the build itself will report a full disk
                 self._log_file.write(cri.encode_cri_records(stream, data, datetime.now(UTC)))
@@ -94,7 +94,7 @@ class RunRecorder:
     async def _create_container(self, code: int, started: datetime, changes: Path | None) -> None:
         assert self._intermediates is not None
         build, result = self._stage.build, self._stage.result()
-        id, components = self._intermediates.container_id(self._running.step), build.tools.images.components
+        id, components = self._intermediates.container_id(self._reporter.step), build.components.images.components
         bare_image = replace(
             result.image, config=ContainerConfig(), comment=f"base image of intermediate container {id}"
         )

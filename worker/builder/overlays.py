@@ -90,7 +90,7 @@ class StepOverlays:
             await asyncio.shield(_remove_work_dir(directory))
 
     @asynccontextmanager
-    async def open(self, stack: LayerStack, *, runs: bool = False) -> AsyncIterator[StepOverlay]:
+    async def open(self, stack: LayerStack, *, for_container: bool = False) -> AsyncIterator[StepOverlay]:
         """Mount an overlay on `stack`. `for_container` adds a container's mount points, which never appear in `upper`."""
         async with (
             self._mounted_layers.keep_mounted(self._snapshots.chains_to_mount(stack)),
@@ -101,7 +101,9 @@ class StepOverlays:
                     (directory / name).mkdir(mode=0o755)
                 async with self._snapshots.prevent_moves(stack.snapshots):
                     copy_owner_and_mode(directory / "upper", self._snapshots.top_dir(stack))
-            overlay = StepOverlay(self._mounter, directory, lambda: self._lower_dirs(stack, runs=runs))
+            overlay = StepOverlay(
+                self._mounter, directory, lambda: self._lower_dirs(stack, for_container=for_container)
+            )
             try:
                 await overlay.mount()
                 yield overlay
@@ -109,9 +111,9 @@ class StepOverlays:
                 await overlay.unmount()
 
     @asynccontextmanager
-    async def _lower_dirs(self, stack: LayerStack, *, runs: bool) -> AsyncIterator[list[str]]:
+    async def _lower_dirs(self, stack: LayerStack, *, for_container: bool) -> AsyncIterator[list[str]]:
         async with self._snapshots.prevent_moves(stack.snapshots):
-            yield self._snapshots.lower_links(stack) + [INIT_LINK] * runs
+            yield self._snapshots.lower_links(stack) + [INIT_LINK] * for_container
 
     @asynccontextmanager
     async def writable_view(self, lower: Path) -> AsyncIterator[Path]:

@@ -20,15 +20,15 @@ SCRATCH = "scratch"
 
 
 class Stage(msgspec.Struct, frozen=True, kw_only=True):
-    """One build stage. `base` is a stage number, an image reference or "scratch"; `needs` lists the stages whose files it reads."""
+    """One build stage. `base` is a stage number, an image reference or "scratch"; `dependencies` lists the stages whose files it reads."""
 
     number: int
     name: str
     base: int | str
     platform: str
-    start: ins.From
+    from_instruction: ins.From
     instructions: tuple[Instruction, ...]
-    needs: tuple[int, ...]
+    dependencies: tuple[int, ...]
 
     @property
     def label(self) -> str:
@@ -45,8 +45,8 @@ class BuildPlan(msgspec.Struct, frozen=True, kw_only=True):
     args: dict[str, str]
     escape: str
     unused_args: tuple[str, ...] = ()
-    every: tuple[Stage, ...] = ()
-    spare: frozenset[int] = frozenset()
+    all_stages: tuple[Stage, ...] = ()
+    unneeded: frozenset[int] = frozenset()
 
 
 def make_plan(
@@ -75,12 +75,12 @@ def make_plan(
     unneeded = frozenset(range(target_stage.number)) - needed if every_stage else frozenset()
     return BuildPlan(
         stages=tuple(stage for stage in stages if stage.number in needed | unneeded),
-        spare=unneeded,
+        unneeded=unneeded,
         target=target_stage,
         args=values,
         escape=expander.escape,
         unused_args=_unused_args(dockerfile.instructions, args),
-        every=tuple(stages),
+        all_stages=tuple(stages),
     )
 
 
@@ -164,8 +164,8 @@ def _make_stage(
         if other is not None:
             needs.add(other)
     return Stage(
-        number=number, name=start.name, base=base, platform=platform, start=start,
-        instructions=tuple(rest), needs=tuple(sorted(needs)),
+        number=number, name=start.name, base=base, platform=platform, from_instruction=start,
+        instructions=tuple(rest), dependencies=tuple(sorted(needs)),
     )  # fmt: skip
 
 
@@ -198,7 +198,7 @@ def _required_stages(stages: Sequence[Stage], target: int) -> set[int]:
         number = pending.pop()
         if number not in needed:
             needed.add(number)
-            pending += stages[number].needs
+            pending += stages[number].dependencies
     return needed
 
 

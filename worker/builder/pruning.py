@@ -61,19 +61,19 @@ class CacheRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 class BuildCache:
     def __init__(self, tools: BuilderComponents) -> None:
-        self._tools = tools
+        self._components = tools
         self._wake = asyncio.Event()
 
     def list_records(self) -> list[CacheRecord]:
-        images = {chain for stored in self._tools.images.components.catalog for chain in stored.chains}
+        images = {chain for stored in self._components.images.components.catalog for chain in stored.chains}
         shared: dict[str, bool] = {}
         records = []
-        for snapshot in sorted(self._tools.snapshots, key=lambda item: item.created_at):
+        for snapshot in sorted(self._components.snapshots, key=lambda item: item.created_at):
             shared[snapshot.id] = (
                 snapshot.chain in images if not snapshot.is_empty else shared.get(snapshot.parent, True)
             )
             records.append(self._snapshot_record(snapshot, shared[snapshot.id]))
-        return [*records, *(self._mount_record(mount) for mount in self._tools.caches)]
+        return [*records, *(self._mount_record(mount) for mount in self._components.caches)]
 
     def _snapshot_record(self, snapshot: Snapshot, shared: bool) -> CacheRecord:
         return CacheRecord(
@@ -81,7 +81,7 @@ class BuildCache:
             parents=(snapshot.parent,) if snapshot.parent else (),
             kind="internal" if snapshot.description == "image" and snapshot.is_empty else "regular",
             description=snapshot.description,
-            in_use=self._tools.snapshots.is_pinned(snapshot.id),
+            in_use=self._components.snapshots.is_pinned(snapshot.id),
             shared=shared,
             size=max(snapshot.size, 0),
             created_at=snapshot.created_at,
@@ -94,7 +94,7 @@ class BuildCache:
             id=mount.name,
             kind=mount.kind,
             description=f"{_MOUNT_DESCRIPTIONS[mount.kind]} {mount.id}",
-            in_use=self._tools.caches.is_in_use(mount.name),
+            in_use=self._components.caches.is_in_use(mount.name),
             size=mount.size,
             created_at=mount.created_at,
             used_at=mount.used_at,
@@ -109,11 +109,11 @@ class BuildCache:
     def disk_usage(self) -> list[dict[str, Any]]:
         return [row.to_api() for row in self.list_records() if row.kind != "internal"]
 
-    async def prune(self, filters: Filters, *, every: bool, keep: int = 0, free: int = 0) -> dict[str, Any]:
+    async def prune(self, filters: Filters, *, prune_all: bool, keep: int = 0, free: int = 0) -> dict[str, Any]:
         """Remove unused records, least recently used first. Records shared with images are kept unless `prune_all` is set.
         Stops once the cache is down to `keep` bytes or the disk has `free` bytes available. Raises InvalidArgument.
         """
-        removable = _prune_predicate(filters, every)
+        removable = _prune_predicate(filters, prune_all)
         removed, space = await self._remove([row for row in self.list_records() if removable(row)], keep, free)
         return {"CachesDeleted": removed or None, "SpaceReclaimed": space}
 
@@ -124,7 +124,7 @@ class BuildCache:
         pending, trash = sorted(rows, key=lambda row: row.used_at), list[Path]()
         should_stop = self._stop_condition(keep, free)
         while pending and not should_stop(total - space, space):
-            parents = self._tools.snapshots.parent_ids()
+            parents = self._components.snapshots.parent_ids()
             row = next((row for row in pending if row.id not in parents), None)
             if row is None:
                 break
@@ -136,11 +136,11 @@ class BuildCache:
         if trash:
             await remove_tree(*trash)
         if removed:
-            await self._tools.images.components.garbage.collect()
+            await self._components.images.components.garbage.collect()
         return removed, space
 
     def _stop_condition(self, keep: int, free: int) -> Callable[[int, int], bool]:
-        initial_free = self._tools.images.components.layout.free_bytes()
+        initial_free = self._components.images.components.layout.free_bytes()
 
         def should_stop(remaining: int, reclaimed: int) -> bool:
             return bool((keep and remaining <= keep) or (free and initial_free + reclaimed >= free))
@@ -149,8 +149,8 @@ class BuildCache:
 
     def _evict(self, row: CacheRecord) -> Path | None:
         if row.kind in _MOUNT_DESCRIPTIONS:
-            return self._tools.caches.evict(row.id)
-        return self._tools.snapshots.evict(row.id)
+            return self._components.caches.evict(row.id)
+        return self._components.snapshots.evict(row.id)
 
     def schedule_maintenance(self) -> None:
         self._wake.set()
@@ -159,10 +159,12 @@ class BuildCache:
         """Run `maintain` after builds, until canceled."""
         while True:
             await self._wake.wait()
-            while not self._tools.snapshots.has_unsynced():
+            while not self._components.snapshots.has_unsynced():
                 await asyncio.sleep(_MAINTENANCE_DELAY)
                 # A newly started build holds the warm helper, so measuring now would start another process.
-                if not any(self._tools.caches.is_in_use(mount.name) for mount in self._tools.caches.unmeasured()):
+                if not any(
+                    self._components.caches.is_in_use(mount.name) for mount in self._components.caches.unmeasured()
+                ):
                     break
             self._wake.clear()
             try:
@@ -173,30 +175,32 @@ class BuildCache:
 
     async def maintain(self) -> None:
         sizes: dict[str, int] = {}
-        unmeasured = [snapshot for snapshot in self._tools.snapshots if snapshot.size < 0]
-        mounts = self._tools.caches.unmeasured()
+        unmeasured = [snapshot for snapshot in self._components.snapshots if snapshot.size < 0]
+        mounts = self._components.caches.unmeasured()
         if unmeasured or mounts:
-            async with HelperPool(self._tools.spare) as helpers:
+            async with HelperPool(self._components.warm_helper) as helpers:
                 for snapshot in unmeasured:
                     await self._measure_snapshot(helpers, snapshot, sizes)
                 for mount in mounts:
                     job = "mirrored" if mount.kind == LOCAL_SOURCE_KIND else "usage"
-                    directory = str(self._tools.caches.data_dir(mount.name))
-                    await self._tools.caches.record_size(mount.name, helpers.run(job, folder=directory))
-        await self._tools.snapshots.flush(sizes)
+                    directory = str(self._components.caches.data_dir(mount.name))
+                    await self._components.caches.record_size(mount.name, helpers.run(job, directory=directory))
+        await self._components.snapshots.flush(sizes)
         limit = self._size_limit()
         if sum(row.size for row in self.list_records() if not row.shared) > limit:
             await self._remove([row for row in self.list_records() if not row.in_use], limit, 0)
 
     async def _measure_snapshot(self, helpers: HelperPool, snapshot: Snapshot, sizes: dict[str, int]) -> None:
         try:
-            sizes[snapshot.id] = await helpers.run("usage", folder=str(self._tools.layout.diff_dir(snapshot.id)))
+            sizes[snapshot.id] = await helpers.run(
+                "usage", directory=str(self._components.layout.diff_dir(snapshot.id))
+            )
         except ShoalError:
-            if snapshot.id in self._tools.snapshots and self._tools.snapshots[snapshot.id].link:
+            if snapshot.id in self._components.snapshots and self._components.snapshots[snapshot.id].link:
                 raise
 
     def _size_limit(self) -> int:
-        status = os.statvfs(self._tools.layout.snapshots)
+        status = os.statvfs(self._components.layout.snapshots)
         return status.f_blocks * status.f_frsize // _DISK_SHARE_DIVISOR
 
 

@@ -11,17 +11,17 @@ from typing import Any
 from common.errors import ShoalError
 from worker.builder.base import (
     BuildFailed,
+    BuildPlanned,
     BuildStep,
-    Cached,
-    Done,
-    Failed,
-    Kept,
-    Log,
-    Planned,
+    BuildWarning,
     ProgressCallback,
-    Started,
-    Transfer,
-    Warned,
+    StageSaved,
+    StepCached,
+    StepCompleted,
+    StepFailed,
+    StepOutput,
+    StepStarted,
+    TransferProgress,
 )
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.plan import BuildPlan, Stage, find_stage_number
@@ -36,16 +36,16 @@ class StepReporter:
         self.result = ""
 
     def report_cached(self) -> None:
-        self._progress(Cached(self.step))
+        self._progress(StepCached(self.step))
 
     def report_output(self, stream: int, data: bytes) -> None:
-        self._progress(Log(self.step, stream, data))
+        self._progress(StepOutput(self.step, stream, data))
 
     def report_transfer(self, message: dict[str, Any]) -> None:
         """Report one of Docker's progress messages."""
         detail = message.get("progressDetail") or {}
         self._progress(
-            Transfer(
+            TransferProgress(
                 self.step,
                 name=str(message.get("id", "")),
                 status=str(message.get("status", "")),
@@ -60,23 +60,23 @@ class BuildReporter:
     def __init__(self, plan: BuildPlan, progress: ProgressCallback) -> None:
         self._progress = progress
         self._steps = _plan_steps(plan)
-        progress(Planned(tuple(self._steps.values())))
+        progress(BuildPlanned(tuple(self._steps.values())))
 
     def warn(self, message: str, line: int = 0) -> None:
-        self._progress(Warned(message, line))
+        self._progress(BuildWarning(message, line))
 
     def step_at(self, stage: Stage, position: int) -> BuildStep:
         """Return the step at `position` in a stage, where 0 is the FROM."""
         return self._steps[stage.number, position]
 
-    def unplanned_step(self, text: str, *, after: BuildStep | None = None, runs: bool = False) -> BuildStep:
+    def unplanned_step(self, text: str, *, after: BuildStep | None = None, runs_container: bool = False) -> BuildStep:
         """Create a step that is not in the plan, such as an ONBUILD trigger or the export."""
         inputs = (after.id,) if after else ()
-        return BuildStep(id=_step_id(text, *inputs, "extra"), text=text, inputs=inputs, runs=runs)
+        return BuildStep(id=_step_id(text, *inputs, "extra"), text=text, inputs=inputs, runs_container=runs_container)
 
     def add_stage(self, stage: Stage, after: BuildStep) -> None:
         """Add the steps of a stage that only an ONBUILD trigger needs."""
-        for position, instr in enumerate((stage.start, *stage.instructions)):
+        for position, instr in enumerate((stage.from_instruction, *stage.instructions)):
             after = self._steps[stage.number, position] = BuildStep(
                 id=_step_id(stage.number, position, instr.text, after.id),
                 text=instr.text,
@@ -84,12 +84,12 @@ class BuildReporter:
                 stage=stage.label,
                 stage_number=position + 1,
                 stage_total=1 + len(stage.instructions),
-                runs=isinstance(instr, ins.Run),
+                runs_container=isinstance(instr, ins.Run),
                 line=instr.line,
             )
 
     def report_stage_image(self, stage: Stage, image: str) -> None:
-        self._progress(Kept(self.last_step(stage), image))
+        self._progress(StageSaved(self.last_step(stage), image))
 
     def last_step(self, stage: Stage) -> BuildStep:
         return self._steps[stage.number, len(stage.instructions)]
@@ -97,15 +97,15 @@ class BuildReporter:
     @asynccontextmanager
     async def track_step(self, step: BuildStep) -> AsyncIterator[StepReporter]:
         """Report the step's start, then its completion or failure. A canceled step reports nothing further."""
-        self._progress(Started(step, _now()))
+        self._progress(StepStarted(step, _now()))
         reporter = StepReporter(step, self._progress)
         try:
             yield reporter
         except ShoalError as error:
             code = error.exit_code if isinstance(error, BuildFailed) else 0
-            self._progress(Failed(step, _now(), error.message, code))
+            self._progress(StepFailed(step, _now(), error.message, code))
             raise
-        self._progress(Done(step, _now(), reporter.result))
+        self._progress(StepCompleted(step, _now(), reporter.result))
 
 
 def _now() -> datetime:
@@ -120,7 +120,7 @@ def _plan_steps(plan: BuildPlan) -> dict[tuple[int, int], BuildStep]:
     steps: dict[tuple[int, int], BuildStep] = {}
     total = sum(1 + len(stage.instructions) for stage in plan.stages)
     for stage in plan.stages:
-        for position, instr in enumerate((stage.start, *stage.instructions)):
+        for position, instr in enumerate((stage.from_instruction, *stage.instructions)):
             previous = [steps[stage.number, position - 1].id] if position else []
             others = _input_stages(plan.stages, stage, instr)
             if not position and isinstance(stage.base, int):
@@ -135,7 +135,7 @@ def _plan_steps(plan: BuildPlan) -> dict[tuple[int, int], BuildStep]:
                 stage=stage.label if len(plan.stages) > 1 else "",
                 stage_number=position + 1,
                 stage_total=1 + len(stage.instructions),
-                runs=isinstance(instr, ins.Run),
+                runs_container=isinstance(instr, ins.Run),
                 line=instr.line,
             )
     return steps
@@ -145,7 +145,7 @@ def _input_stages(stages: Sequence[Stage], stage: Stage, instr: ins.Instruction)
     names = [instr.origin] if isinstance(instr, ins.Copy) else []
     names += [mount.origin for mount in instr.mounts] if isinstance(instr, ins.Run) else []
     numbers = (find_stage_number(stages, name, stage.number) for name in names if name)
-    return [number for number in numbers if number is not None and number in stage.needs]
+    return [number for number in numbers if number is not None and number in stage.dependencies]
 
 
 def _last_step_id(steps: dict[tuple[int, int], BuildStep], stage: int) -> str:

@@ -63,7 +63,7 @@ class RunMounts:
             return await self._digest(spec, reporter)
         if not spec.source.strip("/") and origin_context(self._stage, spec.origin) is None:
             return identity  # not for a context, whose identity also changes with mtimes
-        cache, key = self._stage.build.tools.digests, cache_key("mounted", identity, spec.source)
+        cache, key = self._stage.build.components.digests, cache_key("mounted", identity, spec.source)
         if key not in cache:
             cache[key] = {"digest": await self._digest(spec, reporter)}
         return str(cache[key]["digest"])
@@ -102,7 +102,7 @@ class RunMounts:
         build = self._stage.build
         root = await stack.enter_async_context(open_origin(self._stage, spec.origin, reporter))
         if spec.read_only is False:
-            root = await stack.enter_async_context(build.tools.bench.writable_view(root))
+            root = await stack.enter_async_context(build.components.overlays.writable_view(root))
         self._mount_subpath(spec, root, work_dir, number, prepared, read_only=spec.read_only is not False)
 
     async def _add_cache(
@@ -115,7 +115,7 @@ class RunMounts:
         prepared: PreparedMounts,
     ) -> None:
         build, owner = self._stage.build, (int(spec.uid or 0), int(spec.gid or 0))
-        caches = build.tools.caches
+        caches = build.components.caches
         acquisition = caches.acquire(spec.id or spec.target, spec.sharing, owner, int(spec.mode or "755", 8))
         root, is_new = await stack.enter_async_context(acquisition)
         if is_new and spec.origin:

@@ -32,7 +32,7 @@ _SCRIPT_DIR = "/dev/pipes"  # where a heredoc with a shebang is mounted
 class _Script(msgspec.Struct, frozen=True):
     """A command and, if `argv` names a script file, that file's `body`."""
 
-    words: list[str]
+    argv: list[str]
     body: bytes = b""
 
 
@@ -43,20 +43,20 @@ async def run_command(stage: StageRunner, reporter: StepReporter, instr: ins.Run
     network = instr.network or build.request.network
     env = [*state.config.env, *state.build_args()]
     inputs = [
-        script.words, script.body.decode("utf-8", "surrogateescape"), env, state.config.working_dir, state.config.user,
+        script.argv, script.body.decode("utf-8", "surrogateescape"), env, state.config.working_dir, state.config.user,
         network, list(build.request.extra_hosts), await mounts.cache_key_parts(reporter),
     ]  # fmt: skip
-    text = " ".join([*_history_args(state.build_args()), *script.words])
+    text = " ".join([*_history_args(state.build_args()), *script.argv])
 
-    with RunRecorder(stage, reporter, script.words, network) as recorder:
+    with RunRecorder(stage, reporter, script.argv, network) as recorder:
 
         async def execute(commit: Callable[[Path | None], Snapshot]) -> Snapshot:
-            async with build.tools.bench.open(stage.stack, runs=True) as overlay:
+            async with build.components.overlays.open(stage.stack, for_container=True) as overlay:
                 code = await _execute(stage, reporter, recorder, script, mounts, network, overlay)
                 await overlay.unmount()
                 if code:
                     await recorder.keep_container(code, overlay.upper)
-                    command = " ".join(script.words)
+                    command = " ".join(script.argv)
                     raise BuildFailed(f"The command '{command}' returned a non-zero code: {code}", code)
                 return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
@@ -82,7 +82,7 @@ async def _execute(
         created = await _create_mount_points(stage, overlay, prepared)
         namespace, files = await stack.enter_async_context(build.sandboxes.acquire(network))
         command = RunCommand(
-            args=script.words,
+            args=script.argv,
             env=_environment(stage, prepared),
             cwd=config.working_dir or "/",
             user=config.user,
@@ -91,9 +91,9 @@ async def _execute(
             mounts=[*files, *prepared.mounts],
             network=namespace,
         )
-        async with overlay.id_mapped(build.tools.containers.users):
+        async with overlay.id_mapped(build.components.containers.users):
             recorder.start()
-            code = await build.tools.containers.run(command, overlay.root, recorder.write_output)
+            code = await build.components.containers.run(command, overlay.root, recorder.write_output)
         if created:
             await build.helpers.run("unstub", root=str(overlay.root), made=created)
     return code
@@ -152,6 +152,4 @@ def _add_script(script: _Script, work_dir: Path, prepared: PreparedMounts) -> No
         path.write_bytes(script.body)
         path.chmod(0o755)
         options = ["rbind", "rprivate", "ro"]
-        prepared.mounts.append(
-            {"destination": script.words[0], "type": "bind", "source": str(path), "options": options}
-        )
+        prepared.mounts.append({"destination": script.argv[0], "type": "bind", "source": str(path), "options": options})

@@ -60,6 +60,6 @@ class SandboxPool:
             hostname=HOSTNAME,
             attachments=(Attachment(network=network),),
             extra_hosts=self._extra_hosts,
-            users=self._user_namespace,
+            user_namespace=self._user_namespace,
         )
         return await self._networks.open(spec)

@@ -50,7 +50,7 @@ class StageRunner:
     async def run(self) -> StageResult:
         reporter = self.build.reporter
         async with reporter.track_step(reporter.step_at(self.stage, 0)) as step_reporter:
-            with _annotate_errors(self.stage.start):
+            with _annotate_errors(self.stage.from_instruction):
                 await self._run_from(step_reporter)
             step_reporter.result = self.identity.removeprefix("sha256:")[:12]
         await self._run_triggers(reporter.step_at(self.stage, 0))
@@ -66,7 +66,7 @@ class StageRunner:
             stack=self.stack,
             identity=self.identity,
             history=(*base.history, *self._history),
-            unchanged="" if self._history else base.unchanged,
+            reused_image="" if self._history else base.reused_image,
         )
 
     async def _run_from(self, reporter: StepReporter) -> None:
@@ -94,33 +94,33 @@ class StageRunner:
         stored = await self.build.bases.resolve(_image_reference(named or base), platform, reporter)
         identity = stored.chains[-1] if stored.chains else SCRATCH
         return StageResult(
-            image=stored.config, stack=LayerStack(tuple(stored.chains)), identity=identity, unchanged=stored.id
+            image=stored.config, stack=LayerStack(tuple(stored.chains)), identity=identity, reused_image=stored.id
         )
 
     async def _run_triggers(self, after: BuildStep) -> None:
         """Run the base image's ONBUILD triggers as if they followed the FROM."""
         texts, reporter = self.state.config.on_build or [], self.build.reporter
         self.state.config = msgspec.structs.replace(self.state.config, on_build=None)
-        if texts and self.context and self.context.whole:
-            self.context = await self.context.whole()
+        if texts and self.context and self.context.fetch_full:
+            self.context = await self.context.fetch_full()
         for text in texts:
             _, lines = split_lines(text)
             for line in lines:
                 instr = parse_line(line, "\\")
                 numbers = [
-                    find_stage_number(self.build.plan.every, name, self.stage.number)
+                    find_stage_number(self.build.plan.all_stages, name, self.stage.number)
                     for name, _ in from_references([instr])
                 ]
                 self._start_missing_stages([number for number in numbers if number is not None], after)
-                after = reporter.unplanned_step(instr.text, after=after, runs=isinstance(instr, ins.Run))
+                after = reporter.unplanned_step(instr.text, after=after, runs_container=isinstance(instr, ins.Run))
                 await self._run_step(after, instr)
 
     def _start_missing_stages(self, numbers: Iterable[int], after: BuildStep) -> None:
         """Start the stages that only a trigger reads from, which the plan could not foresee."""
         for number in numbers:
             if number not in self.build.stages:
-                stage = self.build.plan.every[number]
-                self._start_missing_stages(stage.needs, after)
+                stage = self.build.plan.all_stages[number]
+                self._start_missing_stages(stage.dependencies, after)
                 self.build.reporter.add_stage(stage, after)
                 self._start_stage(stage)
 
@@ -146,7 +146,7 @@ class StageRunner:
 
     def _report_if_seen(self, reporter: StepReporter, text: str) -> None:
         """Report a config-only step as cached if it was seen before. It needs no cache, but users expect the label."""
-        cache, key = self.build.tools.digests, cache_key("config", self.identity, text, self._config_digest())
+        cache, key = self.build.components.digests, cache_key("config", self.identity, text, self._config_digest())
         chain = self._cache_from.match_step(text)
         if self._can_use_cache(chain) and (key in cache or chain is not None):
             reporter.report_cached()
@@ -169,14 +169,14 @@ class StageRunner:
 
     async def run_with_cache(self, reporter: StepReporter, key: str, text: str, execute: StepExecutor) -> None:
         """Apply a step's result, taken from the cache, from a --cache-from image, or by calling `execute`."""
-        tools = self.build.tools
-        async with tools.steps[key]:
+        components = self.build.components
+        async with components.step_locks[key]:
             if (snapshot := self._find_cached(key, text)) is not None:
                 self.build.pin_snapshot(snapshot)
                 reporter.report_cached()
             else:
                 snapshot = await execute(
-                    lambda upper: self.build.pin_snapshot(tools.snapshots.commit(upper, key, self.stack, text))
+                    lambda upper: self.build.pin_snapshot(components.snapshots.commit(upper, key, self.stack, text))
                 )
         self.append_history(text, snapshot)
 
@@ -185,7 +185,7 @@ class StageRunner:
         return not self._no_cache and (chain is not None or not self.build.request.cache_from_only)
 
     def _find_cached(self, key: str, text: str) -> Snapshot | None:
-        chain, snapshots = self._cache_from.match_step(text), self.build.tools.snapshots
+        chain, snapshots = self._cache_from.match_step(text), self.build.components.snapshots
         if not self._can_use_cache(chain):
             return None
         if snapshot := snapshots.find(key):
@@ -225,7 +225,7 @@ async def run_stages(build: Build, save_image: Callable[[Stage], Coroutine[Any, 
 
             def start(stage: Stage) -> None:
                 run = StageRunner(build, stage, start).run()
-                if stage.number in build.plan.spare:
+                if stage.number in build.plan.unneeded:
                     build.stages[stage.number] = asyncio.create_task(run, name=f"unneeded stage {stage.label}")
                     group.create_task(_try_unneeded_stage(build, stage, save_image))
                     return

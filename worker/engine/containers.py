@@ -70,8 +70,8 @@ class Containers:
 
     async def start_up(self) -> None:
         """Recover after a daemon restart: adopt running containers and clean up interrupted operations."""
-        self._deps.disk.create_dirs()
-        await asyncio.to_thread(self._deps.users.start_up)
+        self._deps.store.create_dirs()
+        await asyncio.to_thread(self._deps.user_namespace.start_up)
         await recover_containers(self._deps)
 
     async def run(self) -> None:
@@ -95,7 +95,11 @@ class Containers:
     def user_namespace_for(self, id: str) -> UserNamespace | None:
         """Return the user namespace mapping for a container ID or image mount ID, or None if it uses the host's users."""
         container = self._deps.index.find(id.partition(".")[0])
-        return self._deps.users if container is not None and self._deps.users.is_remapped(container.host) else None
+        return (
+            self._deps.user_namespace
+            if container is not None and self._deps.user_namespace.is_remapped(container.host)
+            else None
+        )
 
     def get(self, ref: str) -> Container:
         """Look up a container by name, ID or unique ID prefix. Raises NotFound, InvalidArgument."""
@@ -111,13 +115,13 @@ class Containers:
         host: HostConfig,
         networking: NetworkingConfig,
         files: Sequence[Mount] = (),
-        heritage: InheritedStorage | None = None,
+        inherited: InheritedStorage | None = None,
     ) -> Container:
         """Create a container. `files` are a task's secrets and configs, which are mounted but hidden from the API.
 
         Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name).
         """
-        return (await creation.create(self._deps, name, config, host, networking, files, heritage=heritage))[0]
+        return (await creation.create(self._deps, name, config, host, networking, files, inherited=inherited))[0]
 
     async def create_with_warnings(
         self,
@@ -126,10 +130,12 @@ class Containers:
         host: HostConfig,
         networking: NetworkingConfig,
         *,
-        flat_read_only: bool = False,
+        non_recursive_read_only: bool = False,
     ) -> tuple[Container, Sequence[str]]:
         """Create a container and return it with warnings. `non_recursive_read_only` keeps submounts of read-only binds writable."""
-        return await creation.create(self._deps, name, config, host, networking, flat_read_only=flat_read_only)
+        return await creation.create(
+            self._deps, name, config, host, networking, non_recursive_read_only=non_recursive_read_only
+        )
 
     async def create_exited(
         self, id: str, config: ContainerConfig, host: HostConfig, state: ContainerState

@@ -22,7 +22,7 @@ class HttpStats(msgspec.Struct, frozen=True, array_like=True):
 
     counts: list[float]
     failed: float
-    seconds: float
+    mean_latency: float
 
 
 async def collect_http_stats(engine: Engine) -> dict[str, HttpStats]:
@@ -49,7 +49,7 @@ def merge_http_stats(samples: Iterable[HttpStats]) -> HttpStats:
     for stats in samples:
         counts = [sum(pair) for pair in zip(counts, stats.counts, strict=True)]
         failed += stats.failed
-        total_time += stats.seconds * sum(stats.counts)
+        total_time += stats.mean_latency * sum(stats.counts)
     return HttpStats(counts, failed, total_time / sum(counts) if any(counts) else 0.0)
 
 
@@ -60,5 +60,5 @@ def http_rates(previous: HttpStats, current: HttpStats, seconds: float) -> HttpS
     return HttpStats(
         [round(count, 3) for count in counts],
         round(max(0, current.failed - baseline.failed) / seconds, 3),
-        current.seconds,
+        current.mean_latency,
     )

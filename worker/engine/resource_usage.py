@@ -39,7 +39,7 @@ class StandaloneContainerCounts(msgspec.Struct, frozen=True, array_like=True):
     """Counts the running containers outside services. `non_restarting` ones would not start again after a reboot."""
 
     running: int
-    ending: int
+    non_restarting: int
 
 
 class UsageSample(msgspec.Struct, frozen=True):
@@ -52,7 +52,7 @@ class UsageSample(msgspec.Struct, frozen=True):
     node: UsageCounters
     tasks: dict[str, UsageCounters]
     disk: DiskSpace | None = None
-    others: StandaloneContainerCounts | None = None
+    standalone: StandaloneContainerCounts | None = msgspec.field(name="others", default=None)
     web: dict[str, HttpStats] = {}
 
 

@@ -74,7 +74,7 @@ class CdiDevices(msgspec.Struct, frozen=True):
     """Holds the container edits for each device by fully qualified name, and warnings about what was ignored."""
 
     devices: dict[str, list[ContainerEdits]] = {}
-    notes: list[str] = []
+    warnings: list[str] = []
 
 
 def discover_cdi_devices(directories: Iterable[str]) -> CdiDevices:
@@ -82,13 +82,15 @@ def discover_cdi_devices(directories: Iterable[str]) -> CdiDevices:
     result, origins, ambiguous = CdiDevices(), dict[str, Path](), set[str]()
     for directory in dict.fromkeys(directories):
         for path in sorted(Path(directory).glob("*.*")):
-            if path.suffix not in (".json", ".yaml", ".yml") or (file := _read_spec(path, result.notes)) is None:
+            if path.suffix not in (".json", ".yaml", ".yml") or (file := _read_spec(path, result.warnings)) is None:
                 continue
             for device in file.devices:
                 name = f"{file.kind}={device.name}"
                 if name in origins and origins[name].parent == path.parent:
                     ambiguous.add(name)
-                    result.notes.append(f"device {name} is ignored because both {origins[name]} and {path} define it")
+                    result.warnings.append(
+                        f"device {name} is ignored because both {origins[name]} and {path} define it"
+                    )
                 origins[name] = path
                 result.devices[name] = [file.container_edits, device.container_edits]
     for name in ambiguous:
@@ -96,14 +98,14 @@ def discover_cdi_devices(directories: Iterable[str]) -> CdiDevices:
     return result
 
 
-def _read_spec(path: Path, notes: list[str]) -> CdiFile | None:
+def _read_spec(path: Path, warnings: list[str]) -> CdiFile | None:
     unknown: list[str] = []
     try:
         data = msgspec.json.encode(msgspec.yaml.decode(path.read_bytes()))
         file = parse_json(data, CdiFile, unknown)
     except (OSError, TypeError, msgspec.MsgspecError, InvalidArgument) as error:
-        notes.append(f"failed to load {path}: {str(error).removeprefix('invalid request: ')}")
+        warnings.append(f"failed to load {path}: {str(error).removeprefix('invalid request: ')}")
         return None
     if unknown:
-        notes.append(f"ignoring unsupported fields in {path}: {', '.join(unknown)}")
+        warnings.append(f"ignoring unsupported fields in {path}: {', '.join(unknown)}")
     return file

@@ -125,7 +125,7 @@ def host_info(settings: Settings, node_id: str) -> dict[str, Any]:
         "DefaultAddressPools": _address_pools(settings),
         "Warnings": [
             *(f"WARNING: No {feature} support" for key, feature in LIMIT_DESCRIPTIONS.items() if not limits[key]),
-            *(f"CDI: {note}" for note in cdi.notes),
+            *(f"CDI: {note}" for note in cdi.warnings),
         ],
     }
 

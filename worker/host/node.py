@@ -38,9 +38,9 @@ class Engine:
     sharing: BlobSharing
     registry: Registry
     builder: LocalBuilder
-    distribute: Callable[[], Distribution]
+    create_distribution: Callable[[], Distribution]
 
     @cached_property
     def distribution(self) -> Distribution:
         """Return the registry client. It is created on first use, to save memory on nodes that already have their images."""
-        return self.distribute()
+        return self.create_distribution()

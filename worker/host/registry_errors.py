@@ -20,12 +20,12 @@ _DEFAULT_MESSAGES = {
 class RegistryError(Exception):
     """Represents an error response from a registry. `code` is an OCI distribution error code, or ""."""
 
-    def __init__(self, status: int, body: bytes, url: str, *, scope_lacks: bool = False) -> None:
+    def __init__(self, status: int, body: bytes, url: str, *, insufficient_scope: bool = False) -> None:
         self.status = status
         self.url = url
         self.retry_after = ""
         self.code, message = _parse_first_error(body)
-        if scope_lacks and self.code in ("", "UNAUTHORIZED"):
+        if insufficient_scope and self.code in ("", "UNAUTHORIZED"):
             self.code, message = "DENIED", ""
         self.code = self.code or _CODE_BY_STATUS.get(status, "")
         self.message = message or _DEFAULT_MESSAGES.get(

@@ -54,20 +54,20 @@ async def _follow_redirects(url: str) -> AsyncIterator[ClientResponse]:
                 target = response.url.join(URL(location))
             if external:
                 _reject_local_address(target.host or "")
-                resolver.checked = proxy_for_url(target) is None  # with a proxy, only the proxy's name is resolved
+                resolver.reject_local = proxy_for_url(target) is None  # with a proxy, only the proxy's name is resolved
         raise ClientError(f"stopped after {_MAX_REDIRECTS} redirects")
 
 
 class _GuardedResolver(ThreadedResolver):
     """Resolves host names. While `reject_local` is set, it rejects those that resolve to this host."""
 
-    checked = False
+    reject_local = False
 
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
     ) -> list[ResolveResult]:
         results = await super().resolve(host, port, family)
-        if self.checked:
+        if self.reject_local:
             for result in results:
                 _reject_local_address(result["host"])
         return results

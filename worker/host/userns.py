@@ -89,8 +89,8 @@ def _remove_mount_point(point: Path) -> None:
     point.rmdir()  # fails if it is still mounted
 
 
-def user_namespace_path(users: UserNamespace | None) -> str:
-    return "" if users is None else str(users.namespace_path)
+def user_namespace_path(userns: UserNamespace | None) -> str:
+    return "" if userns is None else str(userns.namespace_path)
 
 
 def map_to_host_ids(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
@@ -103,9 +103,9 @@ def map_to_host_ids(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
     return uid, gid
 
 
-def create_owned_netns(users: str, path: Path) -> None:
+def create_owned_netns(userns: str, path: Path) -> None:
     """Pin a new network namespace at `path`, owned by the user namespace `userns`. That ownership lets containers see it in /sys."""
-    with _namespace_holder("nsenter", f"--user={users}", "--", "unshare", "--net") as pid:
+    with _namespace_holder("nsenter", f"--user={userns}", "--", "unshare", "--net") as pid:
         mount(f"/proc/{pid}/ns/net", str(path), flags=MS_BIND)
 
 

@@ -34,7 +34,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     manifest: str
     parent: str = ""
     tagged_at: datetime | None = None
-    committed: CommitSource | None = None
+    commit_source: CommitSource | None = msgspec.field(name="committed", default=None)
 
 
 class StoredImage:

@@ -72,7 +72,7 @@ def _copy_directory(job: Job) -> Any:
     chunks = assemble_archive(
         TarPacker(sparse=True).pack_tree(_open_directory(job["path"]), "." if job["whole"] else "")
     )
-    extract_tar(chunks, Path(job["folder"]), ExtractOptions(whiteouts=False), new=False)
+    extract_tar(chunks, Path(job["folder"]), ExtractOptions(whiteouts=False), create=False)
     return None
 
 

@@ -37,7 +37,7 @@ class ImageComponents:
         *,
         parent: str = "",
         manifest: bytes = b"",
-        committed: CommitSource | None = None,
+        commit_source: CommitSource | None = None,
     ) -> StoredImage:
         """Create an image from a config and its layers, or return the existing image with that config.
 
@@ -50,7 +50,7 @@ class ImageComponents:
             manifest = _encode_manifest(image, config, layers)
         await self.blobs.put(pins, config)
         digest = await self.blobs.put(pins, manifest)
-        record = ImageRecord(id=image, manifest=digest, parent=parent, committed=committed)
+        record = ImageRecord(id=image, manifest=digest, parent=parent, commit_source=commit_source)
         stored = StoredImage(record, parse_config(config), parse_manifest(manifest))
         self.catalog.add(stored)
         return stored

@@ -131,7 +131,7 @@ def _pack_entries(root: int, parent: int, base: str, path: str, *, sparse: bool)
         return
     name = _archive_basename(path)
     closed = [f"{name.rstrip('/')}/{mount}" for mount in _kernel_mounts(parent)] if _is_same_file(root, parent) else ()
-    yield from TarPacker(closed=closed, sparse=sparse).pack_tree(parent, name)
+    yield from TarPacker(skip_contents_of=closed, sparse=sparse).pack_tree(parent, name)
 
 
 def _kernel_mounts(root: int) -> Iterator[str]:

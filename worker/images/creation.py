@@ -67,4 +67,6 @@ async def commit_container(
     )
     parent = record.image if base else ""
     committed = CommitSource(container=container, config=config)
-    return await components.add_image(pins, encode_config(image), [*lowers, layer], parent=parent, committed=committed)
+    return await components.add_image(
+        pins, encode_config(image), [*lowers, layer], parent=parent, commit_source=committed
+    )

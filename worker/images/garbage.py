@@ -28,7 +28,7 @@ _LEASE_TTL = 24 * 3600.0  # seconds
 class _CachedBlob(NamedTuple):
     path: Path
     size: int
-    used: float  # Unix seconds
+    last_used: float  # Unix seconds
 
 
 class GarbageCollector:
@@ -78,26 +78,26 @@ class GarbageCollector:
         if expired or sum(blob.size for blob in cached) > self._cache_budget(cached):
             await self.collect()
 
-    async def collect(self, *, cached: bool = False) -> list[str]:
+    async def collect(self, *, include_cache: bool = False) -> list[str]:
         """Remove unreferenced data and return the removed chain ids, highest first."""
-        removed, trash = self._detach(everything=cached)
+        removed, trash = self._detach(include_cache=include_cache)
         if trash:
             await remove_tree(*trash)
         return removed
 
-    def _detach(self, *, everything: bool) -> tuple[list[str], list[Path]]:
+    def _detach(self, *, include_cache: bool) -> tuple[list[str], list[Path]]:
         """Move garbage out of the store. This never awaits, so nothing selected can gain a reference in the meantime."""
         live = set(self._live_chains())
         dead = [layer for layer in self._layers.all() if layer.chain not in live and layer.chain not in self._pins]
         dead.sort(key=lambda layer: self._depth(layer.chain), reverse=True)
         trash = [self._layers.detach(layer.chain) for layer in dead]
-        trash += self._detach_blobs(everything=everything)
+        trash += self._detach_blobs(include_cache=include_cache)
         return [layer.chain for layer in dead], trash
 
-    def _detach_blobs(self, *, everything: bool) -> list[Path]:
+    def _detach_blobs(self, *, include_cache: bool) -> list[Path]:
         """Rename dead blobs for later removal, because unlinking a large file is slow."""
         leased, live = self.leases.leased_digests(), self._referenced_digests()
-        cached = [] if everything else self._cached_blobs(live)
+        cached = [] if include_cache else self._cached_blobs(live)
         retained, budget = set[Path](), self._cache_budget(cached)
         for blob in cached:
             budget -= blob.size
@@ -118,7 +118,7 @@ class GarbageCollector:
         for digest, path in self._layout.all_blobs():
             if not self._is_needed(digest, live) and (status := path.stat()).st_mode & CACHED_MODE_BIT:
                 blobs.append(_CachedBlob(path, status.st_size, status.st_mtime))
-        return sorted(blobs, key=lambda blob: blob.used, reverse=True)
+        return sorted(blobs, key=lambda blob: blob.last_used, reverse=True)
 
     def _cache_budget(self, cached: list[_CachedBlob]) -> int:
         return min(self._cache_limit, (self._layout.free_bytes() + sum(blob.size for blob in cached)) // 10)

@@ -135,12 +135,12 @@ class _DigestCounter:
         return "sha256:" + self._hash.hexdigest()
 
 
-def read_growing_file(path: Path, announcements: int) -> Iterator[bytes]:
+def read_growing_file(path: Path, sizes_fd: int) -> Iterator[bytes]:
     """Yield the bytes of a file that is still being written.
 
     Each line on `sizes_fd` is the number of bytes available so far. EOF on it means that the file is complete.
     """
-    with open(path, "rb", buffering=0) as file, open(announcements, "rb", buffering=0, closefd=False) as lines:
+    with open(path, "rb", buffering=0) as file, open(sizes_fd, "rb", buffering=0, closefd=False) as lines:
         position, text = 0, b""
         while update := lines.read(4096):
             text = (text + update)[-64:]
@@ -166,9 +166,11 @@ def unpack_tar(plain: Iterator[bytes], directory: Path, options: ExtractOptions,
     return tree
 
 
-def extract_tar(plain: Iterator[bytes], directory: Path, options: ExtractOptions, *, new: bool = True) -> TarExtractor:
+def extract_tar(
+    plain: Iterator[bytes], directory: Path, options: ExtractOptions, *, create: bool = True
+) -> TarExtractor:
     """Extract an uncompressed tar into `directory` and sync it to disk."""
-    if new:
+    if create:
         directory.mkdir(mode=0o755)
     root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

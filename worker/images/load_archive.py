@@ -47,7 +47,7 @@ class LoadProgress:
     """Reports progress on a layer, out of the `total` bytes of its archive member."""
 
     diff_id: str
-    done: int
+    bytes_done: int
     total: int
 
 
@@ -69,7 +69,7 @@ class ImageArchive:
     """Provides access by name to the members of an uploaded archive, each stored in its own file."""
 
     def __init__(self, folder: Path, index: dict[str, Any]) -> None:
-        self._folder = folder
+        self._directory = folder
         self._files: dict[str, dict[str, Any]] = index["files"]
         self._links: dict[str, str] = index["links"]
 
@@ -81,7 +81,7 @@ class ImageArchive:
         entry = self._files.get(self._resolve(name))
         if entry is None:
             raise InvalidArgument(f"invalid image archive: referenced file {name!r} is missing")
-        return self._folder / entry["file"], entry["digest"]
+        return self._directory / entry["file"], entry["digest"]
 
     def verified_blob(self, digest: str) -> Path:
         """Return the file of an OCI layout blob. Raises InvalidArgument if its content does not match `digest`."""

@@ -57,23 +57,23 @@ class LayerMounter:
         await self._mount("overlay", directory / "merged", f"{rel}/merged", "overlay", 0, options)
 
     async def mount_idmapped(
-        self, directory: Path, layers: Sequence[str], users: UserNamespace, label: str = ""
+        self, directory: Path, layers: Sequence[str], userns: UserNamespace, label: str = ""
     ) -> None:
         """Mount an overlay for a container that has its own user namespace."""
-        await self._run_on_thread(directory / "merged", self._mount_idmapped, directory, layers, users, label)
+        await self._run_on_thread(directory / "merged", self._mount_idmapped, directory, layers, userns, label)
 
-    def _mount_idmapped(self, directory: Path, layers: Sequence[str], users: UserNamespace, label: str) -> None:
+    def _mount_idmapped(self, directory: Path, layers: Sequence[str], userns: UserNamespace, label: str) -> None:
         """Stack the overlay on temporary idmapped mounts: overlayfs cannot map ids itself, but keeps layers that are detached."""
-        assert users.ids is not None
-        with TemporaryDirectory(dir=users.namespace_path.parent, prefix="layers-") as stage:
+        assert userns.ids is not None
+        with TemporaryDirectory(dir=userns.namespace_path.parent, prefix="layers-") as stage:
             points = [str(number) for number in range(len(layers))]
             try:
                 for point, source in zip([*points, "own"], [*layers, str(directory)], strict=True):
                     os.mkdir(f"{stage}/{point}")
-                    move_mount(users.open_idmapped_mount(source), f"{stage}/{point}")
+                    move_mount(userns.open_idmapped_mount(source), f"{stage}/{point}")
                 os.chdir(stage)
                 options = f"lowerdir={':'.join(points)},upperdir=own/upper,workdir=own/work,{_OVERLAY_OPTIONS}{context_mount_option(label)}"
-                with as_fs_user(*users.ids):
+                with as_fs_user(*userns.ids):
                     mount("overlay", str(directory / "merged"), "overlay", 0, options)
             finally:
                 os.chdir(self._links)

@@ -48,7 +48,7 @@ class ImageRemover:
         outcome = RemovalResult()
         before = self._used_bytes()
         self._components.garbage.leases.release_idle()
-        outcome.items += [{"Deleted": chain} for chain in await self._components.garbage.collect(cached=True)]
+        outcome.items += [{"Deleted": chain} for chain in await self._components.garbage.collect(include_cache=True)]
         outcome.space += before - self._used_bytes()
         for stored in sorted(candidates, key=self._ancestor_count, reverse=True):  # children before their parents
             if stored.id not in self._catalog or self._has_children(stored.id):

@@ -60,7 +60,7 @@ class RootfsManager:
         self._temp_mount_counts: Counter[str] = Counter()
         self._pending_removal: dict[str, RootfsRecord] = {}  # released; deleted by the last temporary user
         self._locks = KeyedLocks()
-        self._users_of = users_of
+        self._get_userns = users_of
 
     async def start_up(self) -> None:
         """Recover writable layers and mounts, and clean up incomplete ones left by a crash."""
@@ -153,7 +153,7 @@ class RootfsManager:
     async def mount(self, container: str) -> Path:
         record = self.record(container)
         async with self._locks[container]:
-            users = self._users_of(container)
+            users = self._get_userns(container)
             if container not in self._mounted:
                 if self._temp_mount_counts[container] and users is not None:
                     await self._unmount(record)  # remount idmapped; open files stay valid and see on-disk ids
@@ -224,7 +224,7 @@ class RootfsManager:
         """Return the user namespace of the mounted root, or None if the mount shows on-disk ids."""
         directory = self._container_dir(container)
         unmapped = os.stat(directory / "merged").st_uid == os.stat(directory / "upper").st_uid
-        return None if unmapped else self._users_of(container)
+        return None if unmapped else self._get_userns(container)
 
     async def _mount(self, record: RootfsRecord, users: UserNamespace | None = None) -> None:
         links = [self._layers.get(chain).link for chain in reversed(record.chains)]

@@ -61,7 +61,7 @@ def _bind_mount(root: int, bind: dict[str, Any]) -> None:
     except FileNotFoundError:
         return  # a missing source is reported when the container starts
     is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
-    target = _ensure_mount_point(root, bind["target"].strip("/"), folder=is_dir)
+    target = _ensure_mount_point(root, bind["target"].strip("/"), is_dir=is_dir)
     mount(f"/proc/self/fd/{source}", f"/proc/self/fd/{target}", flags=MS_BIND | MS_REC)
     os.close(target)
     os.close(source)
@@ -88,16 +88,16 @@ def _make_read_only(root: int, target: str) -> None:
         os.close(mounted)
 
 
-def _ensure_mount_point(root: int, path: str, *, folder: bool) -> int:
+def _ensure_mount_point(root: int, path: str, *, is_dir: bool) -> int:
     """Open the mount point, creating it as a container start would if the image lacks it."""
     try:
         return open_in_root(root, path, os.O_PATH)
     except FileNotFoundError:
         pass
     head, _, base = path.rpartition("/")
-    parent = _ensure_mount_point(root, head or ".", folder=True)
+    parent = _ensure_mount_point(root, head or ".", is_dir=True)
     try:
-        if folder:
+        if is_dir:
             os.mkdir(base, 0o755, dir_fd=parent)
         else:
             os.close(os.open(base, os.O_CREAT | os.O_WRONLY | os.O_EXCL, 0o644, dir_fd=parent))

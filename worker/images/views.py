@@ -27,7 +27,7 @@ class ImageViews:
         self._catalog = parts.catalog
 
     def list_images(
-        self, filters: Filters, *, every: bool, shared: bool = False, whole: bool = False
+        self, filters: Filters, *, include_intermediate: bool, shared_size: bool = False, with_manifests: bool = False
     ) -> list[dict[str, Any]]:
         """Return the response of GET /images/json, newest first."""
         images = sorted(self.select(filters), key=_created_at, reverse=True)
@@ -37,12 +37,14 @@ class ImageViews:
         rows = []
         for stored in images:
             names = self._matching_references(stored, filters)
-            if names is None or (not every and stored.id in parents and not self._catalog.references(stored.id)):
+            if names is None or (
+                not include_intermediate and stored.id in parents and not self._catalog.references(stored.id)
+            ):
                 continue
             row = self._summary(stored, names, containers[stored.id])
-            if shared:
+            if shared_size:
                 row["SharedSize"] = sum(self._components.layers.get(c).size for c in stored.chains if ref_counts[c] > 1)
-            if whole:
+            if with_manifests:
                 row |= self.manifest_fields(stored)
             rows.append(row)
         return rows
@@ -93,7 +95,7 @@ class ImageViews:
         config = stored.config
         names = self._catalog.references(stored.id)
         size = self._catalog.size(stored)
-        tagged, committed = stored.record.tagged_at, stored.record.committed
+        tagged, committed = stored.record.tagged_at, stored.record.commit_source
         return {
             "Id": stored.id,
             "RepoTags": [name.familiar for name in names if not name.digest],
@@ -158,7 +160,7 @@ class ImageViews:
             "TotalCount": sum(1 for _ in self._catalog),
             "TotalSize": total,
             "Reclaimable": total - self._total_size(used),
-            "Items": self.list_images(Filters(), every=True, shared=True),
+            "Items": self.list_images(Filters(), include_intermediate=True, shared_size=True),
         }
 
     def _total_size(self, chains: Iterable[str]) -> int:

@@ -38,15 +38,15 @@ class AddressCheckResult(msgspec.Struct, frozen=True):
     """Holds the corrected `identity` and a user-facing `error`. `is_clone` means that another host is running this manager."""
 
     identity: Identity
-    trouble: str = ""
-    double: bool = False
+    error: str = ""
+    is_clone: bool = False
 
 
 async def check_advertised_address(
     identity: Identity,
     interfaces: Interfaces,
-    holder: Callable[[str], Awaitable[str]],
-    source: Callable[[Sequence[str]], Awaitable[str]],
+    probe_manager: Callable[[str], Awaitable[str]],
+    find_source: Callable[[Sequence[str]], Awaitable[str]],
 ) -> AddressCheckResult:
     """Check the advertised address, and choose a new one if that is safe.
     `probe_manager` returns the node ID of the manager at a host:port, and `find_source` the local address that reaches the managers.
@@ -56,12 +56,12 @@ async def check_advertised_address(
     if not _is_missing(host, interfaces):
         return AddressCheckResult(identity)
     is_manager = identity.role == "manager"
-    if is_manager and await holder(identity.advertise) == identity.node_id:
-        return AddressCheckResult(identity, _clone_message(identity), double=True)
+    if is_manager and await probe_manager(identity.advertise) == identity.node_id:
+        return AddressCheckResult(identity, _clone_message(identity), is_clone=True)
     if identity.address_kind == ADDRESS_EXTERNAL:
         return AddressCheckResult(identity)
     if not is_manager:
-        local = await source(identity.managers)
+        local = await find_source(identity.managers)
         return AddressCheckResult(_with_advertise_address(identity, join_host_port(local, port)) if local else identity)
     if identity.address_kind != ADDRESS_AUTOMATIC:
         return AddressCheckResult(

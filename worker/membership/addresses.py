@@ -33,12 +33,12 @@ class NodeAddresses(msgspec.Struct, frozen=True):
 
 
 def resolve_node_addresses(
-    listen: str, advertise: str, data_path: str, interfaces: Interfaces, *, best: str = ""
+    listen: str, advertise: str, data_path: str, interfaces: Interfaces, *, default_host: str = ""
 ) -> NodeAddresses:
     """Resolve the user's options. `default_host` is advertised if they leave that open. Raises InvalidArgument."""
     listening = listen_address(listen, interfaces)
     automatic = not advertise and _is_unspecified(listening)
-    advertised = advertise_address((best if automatic else "") or advertise, listening, interfaces)
+    advertised = advertise_address((default_host if automatic else "") or advertise, listening, interfaces)
     if _is_unspecified(listening) and ":" in split_host_port(advertised)[0]:
         # listening on all addresses must then include IPv6
         listening = join_host_port("::", split_host_port(listening)[1])

@@ -88,7 +88,7 @@ class UserAuthenticator:
                 "managers. Try again, or connect to another manager"
             ) from None
         user, credential = self._credentials.get(digest) or (None, None)
-        if user is None or credential is None or credential.until <= time.time():
+        if user is None or credential is None or credential.expires_at <= time.time():
             raise Unauthorized(f"the {kind} is invalid or has expired: an admin can renew it with `shoal user renew`")
         self._record_use(user, credential)
         return AuthenticatedUser(user, digest)
@@ -134,7 +134,7 @@ class UserAuthenticator:
         """Queue a usage report for the credential, unless one was sent recently."""
         now = asyncio.get_running_loop().time()
         if (
-            time.time() - credential.noted > users_api.USE_REPORT_INTERVAL
+            time.time() - credential.last_used_at > users_api.USE_REPORT_INTERVAL
             and now - self._last_report_times.get(credential.digest, -users_api.USE_REPORT_INTERVAL)
             >= users_api.USE_REPORT_INTERVAL
         ):
@@ -214,13 +214,13 @@ class UserAuthenticator:
             await asyncio.wait(tasks)
 
     def _apply_update(self, update: users_api.UsersUpdate) -> None:
-        for id in [*self._users] if update.all else (*update.gone, *(user.id for user in update.users)):
+        for id in [*self._users] if update.all else (*update.deleted, *(user.id for user in update.users)):
             if previous := self._users.pop(id, None):
-                for credential in previous.shown:
+                for credential in previous.credentials:
                     self._credentials.pop(credential.digest, None)
         for user in update.users:
             self._users[user.id] = user
-            self._credentials |= {credential.digest: (user, credential) for credential in user.shown}
+            self._credentials |= {credential.digest: (user, credential) for credential in user.credentials}
         self._abort_connections_unless(self._is_still_valid)
         self._cache_updated.set()
         self._cache_updated = asyncio.Event()
@@ -234,7 +234,7 @@ class UserAuthenticator:
             user is not None
             and credential is not None
             and _permissions(user) == _permissions(auth.user)
-            and credential.until > time.time()
+            and credential.expires_at > time.time()
         )
 
     def _abort_connections_unless(self, keep: Callable[[AuthenticatedUser], bool]) -> None:

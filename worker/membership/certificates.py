@@ -59,11 +59,11 @@ def with_certificate(identity: Identity, response: CertificateResponse, key: str
     current = identity.keys or Keys()
     is_manager = response.role == "manager"
     cluster = (response.cluster_key or current.cluster) if is_manager else b""
-    others = dict.fromkeys((*response.other_keys, *current.others, current.cluster)) if is_manager else {}
+    others = dict.fromkeys((*response.other_keys, *current.other_cluster_keys, current.cluster)) if is_manager else {}
     keys = Keys(
         tls=key,
         cluster=cluster,
-        others=[other for other in others if other not in (b"", cluster)],
+        other_cluster_keys=[other for other in others if other not in (b"", cluster)],
         log=(current.log or new_key()) if is_manager else b"",
     )
     return replace(

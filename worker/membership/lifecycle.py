@@ -133,12 +133,12 @@ class SwarmLifecycle:
             raise Unavailable(f"this node joined as a manager, but the manager cannot start yet: {conflict}")
         await self._wait_for_join()
 
-    async def _require_no_user_objects(self, step: str = "joining") -> None:
+    async def _require_no_user_objects(self, operation: str = "joining") -> None:
         """Raise Conflict if the standalone cluster has user objects, which the operation would silently discard."""
         counts = {kind: await self._count_objects(kind) for kind in ("services", "networks", "configs", "secrets")}
         if summary := " and ".join(f"{count} {kind}" for kind, count in counts.items() if count):
             raise Conflict(
-                f"this node has {summary} of its own, which {step} would delete: remove them first (for example "
+                f"this node has {summary} of its own, which {operation} would delete: remove them first (for example "
                 'with "docker service rm"), or discard them with "docker swarm leave --force"'
             )
 
@@ -156,7 +156,7 @@ class SwarmLifecycle:
     ) -> tuple[Identity, str | None]:
         key, csr = await asyncio.to_thread(generate_key_and_csr)
         request = JoinRequest(
-            token=token, csr=csr, hostname=host.hostname(), availability=availability, knows=(*SUPPORTED_FEATURES,)
+            token=token, csr=csr, hostname=host.hostname(), availability=availability, features=(*SUPPORTED_FEATURES,)
         )
         return await certificates.join_cluster(remotes, token, request, key, addrs)
 
@@ -244,9 +244,11 @@ class SwarmLifecycle:
 
     # -- helpers
 
-    async def _resolve_addresses(self, listen: str, advertise: str, data_path: str, best: str = "") -> NodeAddresses:
+    async def _resolve_addresses(
+        self, listen: str, advertise: str, data_path: str, default_host: str = ""
+    ) -> NodeAddresses:
         interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
-        addrs = addresses.resolve_node_addresses(listen, advertise, data_path, interfaces, best=best)
+        addrs = addresses.resolve_node_addresses(listen, advertise, data_path, interfaces, default_host=default_host)
         await asyncio.to_thread(addresses.validate_addresses, addrs)
         return addrs
 

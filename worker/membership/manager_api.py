@@ -60,7 +60,7 @@ class ManagerApi:
             return default
         try:
             return await self.retry_while_starting(
-                lambda: self._get(path, default, params), again=not self._is_unresponsive, readable=_always
+                lambda: self._get(path, default, params), retry=not self._is_unresponsive, is_repeatable=_always
             )
         except Unavailable:
             self._is_unresponsive = True
@@ -77,9 +77,9 @@ class ManagerApi:
 
         `body` is sent unchanged if it is bytes, otherwise as JSON. `wait` retries while the manager is starting.
         """
-        readable = _always if method == "GET" else _never
+        is_repeatable = _always if method == "GET" else _never
         return await self.retry_while_starting(
-            lambda: self._call(method, path, body, params), again=wait, readable=readable
+            lambda: self._call(method, path, body, params), retry=wait, is_repeatable=is_repeatable
         )
 
     async def _call(self, method: str, path: str, body: object, params: Mapping[str, str]) -> bytes:
@@ -117,7 +117,7 @@ class ManagerApi:
             await asyncio.sleep(_RETRY_DELAY)
 
     async def retry_while_starting(
-        self, attempt: Callable[[], Awaitable[T]], *, again: bool = True, readable: Callable[[], bool] = _never
+        self, attempt: Callable[[], Awaitable[T]], *, retry: bool = True, is_repeatable: Callable[[], bool] = _never
     ) -> T:
         """Run `attempt`. With `retry`, repeat it until a starting manager is listening.
         Raises Unavailable on timeout, if the manager is known to be failing, or if this node stops being a manager. An attempt that a
@@ -131,11 +131,11 @@ class ManagerApi:
             except aiohttp.ClientConnectorError as error:
                 if reason := self._membership.no_manager_reason():
                     raise Unavailable(reason) from None
-                if not again or self._membership.error or clock() > deadline:
+                if not retry or self._membership.error or clock() > deadline:
                     raise _unavailable_error(error) from None
             except (aiohttp.ClientError, OSError) as error:
                 dropped = isinstance(error, aiohttp.ServerDisconnectedError | OSError)
-                if not (again and dropped and readable()) or clock() > deadline:
+                if not (retry and dropped and is_repeatable()) or clock() > deadline:
                     raise _unavailable_error(error) from None
             await asyncio.sleep(_RETRY_DELAY)
 

@@ -172,7 +172,7 @@ class Membership:
 
     async def start(self) -> None:
         """Finish any cleanup that a crash interrupted, and start the manager if the role requires one. Call once, at daemon startup."""
-        if self._identity.remains:
+        if self._identity.has_stale_manager_state:
             await self._save_and_wipe(self._identity)
         await self._check_address()
         self._run_manager()
@@ -222,7 +222,7 @@ class Membership:
 
     async def _save_and_wipe(self, identity: Identity) -> None:
         """Save `identity` and delete the previous manager state. A flag in the file lets `start` finish the deletion after a crash."""
-        await asyncio.to_thread(self._file.save, replace(identity, remains=True))
+        await asyncio.to_thread(self._file.save, replace(identity, has_stale_manager_state=True))
         await asyncio.to_thread(self._wipe_manager_state)
         await asyncio.to_thread(self._file.save, identity)
 
@@ -284,9 +284,9 @@ class Membership:
         result = await address_check.check_advertised_address(
             self._identity, interfaces, probe, address_check.find_source_address
         )
-        if result.trouble and result.trouble != self._address_error:
-            log.error("advertised address is not assigned to this host", reason=result.trouble)
-        was_clone, self._address_error, self._is_clone = self._is_clone, result.trouble, result.double
+        if result.error and result.error != self._address_error:
+            log.error("advertised address is not assigned to this host", reason=result.error)
+        was_clone, self._address_error, self._is_clone = self._is_clone, result.error, result.is_clone
         if result.identity != self._identity:
             log.warning("host address changed", address=result.identity.advertise)
             await self.switch_identity(result.identity)
@@ -335,7 +335,7 @@ class Membership:
         current = self._identity.certificate
         if self._file.unlock_key is None or not self.runs_manager:
             self._stand_in.remove()
-        elif self._stand_in.load().beside != current:
+        elif self._stand_in.load().node_certificate != current:
             certificate, key = await requests.request_locked_certificate(f"unix://{self._settings.manager_socket}")
             self._stand_in.save(StandInCertificate(current, certificate, key))
 

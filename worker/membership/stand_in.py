@@ -18,7 +18,7 @@ from common.identity import Identity, Keys
 class StandInCertificate(msgspec.Struct, frozen=True):
     """Holds a stand-in certificate and its key, in PEM. It is used only as long as `node_certificate` is the current one."""
 
-    beside: str = ""
+    node_certificate: str = msgspec.field(name="beside", default="")
     certificate: str = ""
     key: str = ""
 
@@ -44,6 +44,6 @@ class StandInFile:
         if identity.keys is not None or not identity.certificate:
             return identity
         stand_in = self.load()
-        if stand_in.beside != identity.certificate:
+        if stand_in.node_certificate != identity.certificate:
             return identity
         return replace(identity, certificate=stand_in.certificate, keys=Keys(tls=stand_in.key))

@@ -70,7 +70,7 @@ class SandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     sysctls: dict[str, str] = {}
     assigned: bool = False
     privileged: bool = False
-    users: str = ""
+    user_namespace: str = msgspec.field(name="users", default="")
 
 
 class Sandbox(msgspec.Struct, frozen=True, kw_only=True):
@@ -160,7 +160,7 @@ class ClusterNetworks(Protocol):
     def local_subnets(self) -> Sequence[str]:
         """Return the subnets of this node's local networks."""
 
-    async def ensure_network(self, network: Network, *, patient: bool = False) -> None:
+    async def ensure_network(self, network: Network, *, wait: bool = False) -> None:
         """Register an overlay network. Its devices are created when the first sandbox needs them.
 
         If `wait` is set, wait for a deleted network that still holds the subnet to be removed.

@@ -24,7 +24,7 @@ class NftTable(msgspec.Struct, frozen=True):
 
     name: str
     script: str
-    place: str = ""
+    owner: str = ""
     family: str = "inet"
 
 
@@ -41,10 +41,10 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     name: str
-    wanted: Callable[[], Facts | NftTable | None]
+    desired: Callable[[], Facts | NftTable | None]
     repair: Callable[[], Awaitable[None]]
     read: Callable[[], Facts] = dict
-    ask: Callable[[], Awaitable[Facts | None]] | None = None
+    fetch: Callable[[], Awaitable[Facts | None]] | None = None
     networks: frozenset[str] = frozenset()
     namespace: Path | None = None
     automatic: bool = True
@@ -57,7 +57,7 @@ class Resource(msgspec.Struct, frozen=True, order=True):
     """Identifies a checked resource. `network` is a network name, or "" if node-wide. `subject` names it in messages."""
 
     network: str
-    what: str
+    subject: str
 
 
 Facts = Mapping[Resource, str]
@@ -66,14 +66,14 @@ Facts = Mapping[Resource, str]
 def diff_facts(desired: Facts, observed: Facts) -> dict[Resource, str]:
     """Return a message for each resource whose observed state differs from its desired state."""
     return {
-        resource: _describe_difference(resource.what, desired.get(resource), observed.get(resource))
+        resource: _describe_difference(resource.subject, desired.get(resource), observed.get(resource))
         for resource in sorted(desired.keys() | observed.keys())
         if desired.get(resource) != observed.get(resource)
     }
 
 
 def make_difference(resource: Resource, text: str, *, repaired: bool = False) -> Difference:
-    return Difference(thing=resource.what, network=resource.network, text=text, repaired=repaired)
+    return Difference(subject=resource.subject, network=resource.network, text=text, repaired=repaired)
 
 
 def _describe_difference(subject: str, desired: str | None, observed: str | None) -> str:

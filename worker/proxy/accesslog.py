@@ -66,7 +66,7 @@ class LogNames(msgspec.Struct, frozen=True):
         backends = [backend for endpoint in routed for backend in endpoint.backends]
         return LogNames(
             services=_merge_keeping_removed(self.services, {item.service_id: item.service_name for item in routed}),
-            sites={site.name: site.pools[0].service for site in sites if len(site.pools) == 1},
+            sites={site.name: site.pools[0].service_id for site in sites if len(site.pools) == 1},
             tasks=_merge_keeping_removed(
                 self.tasks, {ip: item.task_id for item in backends for ip in (item.address, item.address6) if ip}
             ),

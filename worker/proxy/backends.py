@@ -25,7 +25,7 @@ _RATE_PERIODS = {"s": "1s", "m": "1m", "h": "1h"}
 
 
 def render_http_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> str:
-    route = site.address
+    route = site.route
     return "\n".join(
         (
             f"backend {site.name}",
@@ -46,9 +46,9 @@ def render_passthrough_backend(plan: ProxyPlan, site: Site, servers: Mapping[tup
         (
             f"backend {site.name}",
             "  mode tcp",
-            *_allowlist_rules(site.address, "tcp-request content reject"),
+            *_allowlist_rules(site.route, "tcp-request content reject"),
             *_server_lines(plan, site, servers),
-            *(f"  {line}" for line in site.address.raw),
+            *(f"  {line}" for line in site.route.raw),
         )
     )
 
@@ -123,7 +123,7 @@ def _forward_auth_target(plan: ProxyPlan, url: str) -> tuple[str, str]:
     A host that this proxy serves is reached through an internal socket, because its name may not resolve to this node.
     """
     parts = urlsplit(url)
-    if any(parts.hostname == site.address.host for site in plan.http_sites):
+    if any(parts.hostname == site.route.host for site in plan.http_sites):
         return urlunsplit(parts._replace(scheme="http")), f"unix@/{LOGIN_SOCKET}"
     return url, "-"
 
@@ -133,7 +133,7 @@ def _scale_from_zero_rules(site: Site) -> Iterator[str]:
 
     A replaced process receives no more task updates, so it redirects its waiting clients to retry.
     """
-    if site.wakes and not site.address.redirect:
+    if site.wakes and not site.route.redirect:
         no_servers = f"{{ nbsrv({site.name}) eq 0 }}"
         yield f"  http-request lua.wait {site.name} if {no_servers}"
         yield f"  http-request redirect prefix %[var(txn.scheme)]://%[req.hdr(host)] code 307 if {no_servers} {{ stopping }}"
@@ -190,19 +190,19 @@ def add_server_commands(
     sites: Iterable[Site], before: Container[tuple[str, str]], after: Iterable[tuple[str, str]]
 ) -> Iterator[str]:
     """Yield runtime API commands that add the servers missing from `before`. HAProxy rejects them if the backend does not exist yet."""
-    pools = {(site.name, pool.service): pool for site in sites for pool in site.pools}
+    pools = {(site.name, pool.service_id): pool for site in sites for pool in site.pools}
     for site, name in after:
         if (site, name) not in before:
             yield f"add server {site}/{name} {_DISABLED_SERVER}{_server_options(pools[site, _service_id(name)])}"
 
 
 def _server_lines(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> Iterator[str]:
-    options = {pool.service: _server_options(pool) for pool in site.pools}
+    options = {pool.service_id: _server_options(pool) for pool in site.pools}
     for source in plan.sources[:1]:
         yield f"  source {source}"
     for name in plan.servers.get(site.name, ()):
         server = servers.get((site.name, name), FREE_SLOT)
-        target = f"{server.place} weight {server.weight}" if server.place else _DISABLED_SERVER
+        target = f"{server.target} weight {server.weight}" if server.target else _DISABLED_SERVER
         yield f"  server {name} {target}{options[_service_id(name)]}"
 
 
@@ -211,9 +211,7 @@ def _service_id(server: str) -> str:
 
 
 def _server_options(pool: ServicePool) -> str:
-    passthrough = pool.address.tls == "passthrough"
+    passthrough = pool.route.tls == "passthrough"
     protocols = {"h2c": " proto h2", "https": " ssl verify none alpn h2,http/1.1 sni var(txn.host)"}
     headers = {"v1": " send-proxy", "v2": " send-proxy-v2"}
-    return ("" if passthrough else protocols.get(pool.address.protocol, "")) + headers.get(
-        pool.address.proxy_protocol, ""
-    )
+    return ("" if passthrough else protocols.get(pool.route.protocol, "")) + headers.get(pool.route.proxy_protocol, "")

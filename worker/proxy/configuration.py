@@ -72,8 +72,8 @@ def render_files(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot])
 
 def config_fingerprint(plan: ProxyPlan) -> bytes:
     """Return the first line for CONFIG_FILE: a hash of everything in the plan that requires a reload to change."""
-    custom = [site for site in plan.sites if site.wakes or not has_default_settings(site.address)]
-    sticky = {site.name: plan.servers.get(site.name, []) for site in custom if site.address.sticky}
+    custom = [site for site in plan.sites if site.wakes or not has_default_settings(site.route)]
+    sticky = {site.name: plan.servers.get(site.name, []) for site in custom if site.route.sticky}
     files = _static_files(plan) | {
         CONFIG_FILE: _render_config(replace(plan, servers=sticky), {}, (*custom, DEFAULT_SITE))
     }
@@ -95,10 +95,8 @@ def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
         CRT_LIST_FILE: _join_lines(f"{certificate_path(host)} {host}" for host in hosts),
     }
     if plan.settings.thumbprint:  # HAProxy loads a map only if a rule references it
-        maps[ACME_HOSTS_MAP] = _join_lines(
-            f"{host} yes" for host in acme_hostnames(site.address for site in plan.sites)
-        )
-    backends = msgspec.json.encode({site.address.host_path: site.name for site in plan.sites})
+        maps[ACME_HOSTS_MAP] = _join_lines(f"{host} yes" for host in acme_hostnames(site.route for site in plan.sites))
+    backends = msgspec.json.encode({site.route.host_path: site.name for site in plan.sites})
     return {name: text.encode() for name, text in maps.items()} | {BACKENDS_FILE: backends}
 
 
@@ -115,10 +113,10 @@ def drop_rejected_raw_lines(plan: ProxyPlan, config: bytes, error: str) -> tuple
     above = config.decode().splitlines()[: int(line[1])] if line else []
     section = next((item.split()[1] for item in reversed(above) if item.startswith("backend ")), "")
     for site in plan.sites:
-        if site.address.raw and (site.name == section or f"'{site.name}'" in error):
-            bare = replace(site.pools[0], address=replace(site.address, raw=[]))
+        if site.route.raw and (site.name == section or f"'{site.name}'" in error):
+            bare = replace(site.pools[0], route=replace(site.route, raw=[]))
             sites = tuple(replace(item, pools=(bare, *item.pools[1:])) if item is site else item for item in plan.sites)
-            return replace(plan, sites=sites), site.address.host_path
+            return replace(plan, sites=sites), site.route.host_path
     return plan, ""
 
 
@@ -129,7 +127,7 @@ def strip_error_location(error: str) -> str:
 
 def _static_files(plan: ProxyPlan) -> dict[str, bytes]:
     files = {
-        PASSTHROUGH_MAP: _join_lines(f"{site.address.host} {site.name}" for site in plan.passthrough_sites).encode(),
+        PASSTHROUGH_MAP: _join_lines(f"{site.route.host} {site.name}" for site in plan.passthrough_sites).encode(),
         TRUSTED_PROXIES_FILE: _join_lines(_valid_cidrs(plan.settings.trusted)).encode(),
     }
     files |= {f"{PAGES_DIR}/{quoting.sanitize_name(id)}": page for id, page in plan.settings.pages.items()}
@@ -137,7 +135,7 @@ def _static_files(plan: ProxyPlan) -> dict[str, bytes]:
 
 
 def _needs_lua(plan: ProxyPlan) -> bool:
-    needed = any(site.wakes or site.address.login or site.address.max_body for site in plan.http_sites)
+    needed = any(site.wakes or site.route.login or site.route.max_body for site in plan.http_sites)
     return needed or any(map(has_lua_only_hashes, plan.userlists.values()))
 
 
@@ -159,8 +157,8 @@ def _route_map(plan: ProxyPlan) -> dict[str, str]:
 
 
 def _route_key(site: Site) -> str:
-    host, path = site.address.host, quoting.encode_path(site.address.path)
-    return f"{host}{path or '/'}{_PATH_END}" if site.address.exact else f"{host}{path}/"
+    host, path = site.route.host, quoting.encode_path(site.route.path)
+    return f"{host}{path or '/'}{_PATH_END}" if site.route.exact else f"{host}{path}/"
 
 
 def _join_lines(lines: Iterable[str]) -> str:
@@ -177,10 +175,10 @@ def _valid_cidrs(texts: Iterable[str]) -> Iterator[str]:
 
 def _redirect_hosts(plan: ProxyPlan) -> dict[str, str]:
     """Return the hosts that always redirect: alias hostnames, and plain HTTP requests for TLS passthrough hosts."""
-    redirects = {site.address.host: f"https://{site.address.host}" for site in plan.passthrough_sites}
+    redirects = {site.route.host: f"https://{site.route.host}" for site in plan.passthrough_sites}
     for site in plan.sites:
-        scheme = "http" if site.address.tls == "off" else "https"
-        redirects |= dict.fromkeys(site.address.also, f"{scheme}://{site.address.host}")
+        scheme = "http" if site.route.tls == "off" else "https"
+        redirects |= dict.fromkeys(site.route.also, f"{scheme}://{site.route.host}")
     return redirects
 
 
@@ -194,13 +192,13 @@ def _sections(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], si
     if passthrough := [*plan.passthrough_sites]:
         yield _sni_frontend(plan)
     yield _http_frontend(plan, inner=bool(passthrough))
-    if any(site.address.login for site in plan.http_sites):
+    if any(site.route.login for site in plan.http_sites):
         yield _forward_auth_frontend()
     yield _default_backend()
     yield _successor_backend()
     yield from render_userlists(plan)
     for site in sites:
-        render = render_passthrough_backend if site.address.tls == "passthrough" else render_http_backend
+        render = render_passthrough_backend if site.route.tls == "passthrough" else render_http_backend
         yield render(plan, site, servers)
 
 
@@ -254,7 +252,7 @@ def _sni_frontend(plan: ProxyPlan) -> str:
         (
             "frontend names",
             "  mode tcp",
-            *_bind_line("SECURE", plan.secure),
+            *_bind_line("SECURE", plan.tls_sockets),
             *_proxy_protocol_rules(plan),
             "  tcp-request inspect-delay 10s",
             "  tcp-request content set-var(sess.name) req.ssl_sni,lower",
@@ -280,14 +278,14 @@ def _http_frontend(plan: ProxyPlan, *, inner: bool) -> str:
     return "\n".join(
         (
             "frontend web",
-            *_bind_line("PLAIN", plan.plain, "CLEAR"),
-            *_bind_line("SECURE", 0 if inner else plan.secure, "INNER", options=_TLS_BIND_OPTIONS),
+            *_bind_line("PLAIN", plan.http_sockets, "CLEAR"),
+            *_bind_line("SECURE", 0 if inner else plan.tls_sockets, "INNER", options=_TLS_BIND_OPTIONS),
             "  tcp-request connection expect-proxy layer4 unless { src -m found }",
             *_proxy_protocol_rules(plan),
             *_handoff_rules(),
             *_client_identity_rules(plan),
             f"  {_SET_HOST_RULE}",
-            *(accesslog.log_directives() if plan.logged else ()),
+            *(accesslog.log_directives() if plan.access_log else ()),
             *_challenge_rules(plan),
             *_localhost_rules(),
             *_routing_rules(),
@@ -360,8 +358,8 @@ def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
 
 def _challenge_rules(plan: ProxyPlan) -> Iterator[str]:
     """Yield rules that serve the `shoal doctor` cluster marker and ACME HTTP-01 challenges (RFC 8555, 8.3) on every node."""
-    if plan.settings.mark:
-        body = quoting.quote_word(plan.settings.mark)
+    if plan.settings.probe_token:
+        body = quoting.quote_word(plan.settings.probe_token)
         yield f"  http-request return status 200 content-type text/plain string {body} if {{ path {CLUSTER_PROBE_PATH} }}"
     if plan.settings.thumbprint:
         body = quoting.quote_word(

@@ -11,23 +11,23 @@ from worker.proxy.process import HAProxyProcesses
 MapFiles = Mapping[str, bytes]
 
 
-async def apply_hot_update(processes: HAProxyProcesses, tables: MapFiles, new: Mapping[str, bytes]) -> None:
+async def apply_hot_update(processes: HAProxyProcesses, maps: MapFiles, certificates: Mapping[str, bytes]) -> None:
     """Apply the map files and the new certificates, keyed by hostname. Raises Unavailable if HAProxy rejects any change.
     A certificate is added before its route and removed after it.
     """
     runtime = processes.runtime_api(processes.pid)
-    before = {name: processes.read_file(name) for name in tables}
-    current, desired = parse_map(before[CRT_LIST_FILE]), parse_map(tables[CRT_LIST_FILE])
-    for name, pem in new.items():
+    before = {name: processes.read_file(name) for name in maps}
+    current, desired = parse_map(before[CRT_LIST_FILE]), parse_map(maps[CRT_LIST_FILE])
+    for name, pem in certificates.items():
         if (file := certificate_path(name)) not in current:
             await runtime.set_certificate(file, pem, name)
         elif pem != processes.read_file(file):
             await runtime.set_certificate(file, pem)
-    if errors := await runtime.run_commands(map_update_commands(before, tables)):
+    if errors := await runtime.run_commands(map_update_commands(before, maps)):
         raise Unavailable(f"HAProxy rejected the route update: {errors[0]}")
     for file in current.keys() - desired.keys():
         await runtime.remove_certificate(file)
-    processes.write_files({**{certificate_path(name): pem for name, pem in new.items()}, **tables})
+    processes.write_files({**{certificate_path(name): pem for name, pem in certificates.items()}, **maps})
 
 
 def map_update_commands(before: MapFiles, after: MapFiles) -> Iterator[str]:

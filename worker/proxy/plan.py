@@ -36,18 +36,18 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     spare: tuple[Site, ...] = ()
     sources: tuple[str, ...] = ()
     settings: WebSettings = WebSettings()
-    plain: int = 0
-    secure: int = 0
-    logged: bool = False
+    http_sockets: int = 0
+    tls_sockets: int = 0
+    access_log: bool = False
 
     @property
     def http_sites(self) -> Iterator[Site]:
-        return (site for site in self.sites if site.address.tls != "passthrough")
+        return (site for site in self.sites if site.route.tls != "passthrough")
 
     @cached_property
     def userlists(self) -> dict[str, bytes]:
         """Return the NAME:HASH lines of each user list by ID, combining users from secrets with those defined inline in routes."""
-        from_secrets, inline = self.settings.accounts, [site.address for site in self.sites if site.address.users]
+        from_secrets, inline = self.settings.accounts, [site.route for site in self.sites if site.route.users]
         complete = (route for route in inline if not route.accounts or route.accounts in from_secrets)
         return from_secrets | {
             userlist_id(route): b"\n".join((from_secrets.get(route.accounts, b""), *map(str.encode, route.users)))
@@ -56,7 +56,7 @@ class ProxyPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def passthrough_sites(self) -> Iterator[Site]:
-        return (site for site in self.sites if site.address.tls == "passthrough")
+        return (site for site in self.sites if site.route.tls == "passthrough")
 
 
 def userlist_id(route: WebRoute) -> str:
@@ -70,13 +70,13 @@ def tls_hostnames(sites: tuple[Site, ...]) -> dict[str, WebRoute]:
     """Return the hostnames for which the proxy terminates TLS, each with the route that selects its certificate."""
     routes: dict[str, WebRoute] = {}
     for site in sites:
-        if site.address.tls in ("", "both"):
-            for host in (site.address.host, *site.address.also):
-                if host not in routes or (site.address.certificate and not routes[host].certificate):
-                    routes[host] = site.address
+        if site.route.tls in ("", "both"):
+            for host in (site.route.host, *site.route.also):
+                if host not in routes or (site.route.certificate and not routes[host].certificate):
+                    routes[host] = site.route
     return routes
 
 
 def is_localhost_only(sites: tuple[Site, ...]) -> bool:
-    hosts = {host for site in sites for host in (site.address.host, *site.address.also)}
+    hosts = {host for site in sites for host in (site.route.host, *site.route.also)}
     return all(host == "localhost" or host.endswith(".localhost") for host in hosts)

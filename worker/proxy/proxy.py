@@ -65,8 +65,8 @@ class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
 
     sites: tuple[Site, ...] = ()
     tasks: TaskWeights = {}
-    needs: ProxyInputs | None = None
-    own: tuple[str, ...] = ()
+    inputs: ProxyInputs | None = None
+    source_addresses: tuple[str, ...] = ()
 
 
 class WebProxy:
@@ -113,7 +113,10 @@ class WebProxy:
         """Apply the full set of endpoints. Return once new requests no longer go to removed tasks."""
         sites = self._backends.assign(build_sites(endpoints), forget=inputs is not None)
         desired = DesiredProxyState(
-            sites=sites, tasks=compute_task_weights(sites, endpoints, can_reach), needs=inputs, own=tuple(sources)
+            sites=sites,
+            tasks=compute_task_weights(sites, endpoints, can_reach),
+            inputs=inputs,
+            source_addresses=tuple(sources),
         )
         self._service_names = {endpoint.service_id: endpoint.service_name for endpoint in endpoints}
         if self._access_log:
@@ -181,8 +184,8 @@ class WebProxy:
         for row in rows:
             seconds = 0 if int(row["scur"]) else int(row["lastsess"] or -1)
             for pool in pools.get(row["pxname"], ()) if seconds >= 0 else ():
-                if pool.service in idle:
-                    idle[pool.service] = min(idle[pool.service], seconds)
+                if pool.service_id in idle:
+                    idle[pool.service_id] = min(idle[pool.service_id], seconds)
         return idle
 
     def yield_port(self, port: int) -> bool:
@@ -203,16 +206,16 @@ class WebProxy:
         self._unwatch_sockets()
         self._reconcile_delay = _RETRY_DELAY
         if not desired.sites:
-            if desired.needs is not None or not self.processes.pid:
+            if desired.inputs is not None or not self.processes.pid:
                 self._tear_down()
         elif shutil.which(PROGRAM) is None:
             self._set_error(f"{PROGRAM} is not installed: run `shoald setup` to install it")
         else:
             try:
-                self._sockets.open(self._describe_port_owner, near=is_localhost_only(desired.sites))
+                self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(desired.sites))
                 await self._sync_servers_and_routes(desired)
                 self._reconcile_delay = PORT_RETRY_INTERVAL if self._sockets.conflicts else _RENEWAL_CHECK_INTERVAL
-                self._set_error(", ".join(self._describe_port_conflicts()), aloud=not is_localhost_only(desired.sites))
+                self._set_error(", ".join(self._describe_port_conflicts()), warn=not is_localhost_only(desired.sites))
             except (Unavailable, OSError) as error:
                 self._set_error(str(error))
 
@@ -260,9 +263,9 @@ class WebProxy:
 
     async def _sync_routes(self, desired: DesiredProxyState, in_sync: bool) -> None:
         """Apply routes and certificates, by hot update if possible. `in_sync`: the active process has the current tasks and sockets."""
-        if desired.needs is None and self.processes.pid:
+        if desired.inputs is None and self.processes.pid:
             return  # keep the existing configuration until a manager responds
-        inputs = desired.needs or ProxyInputs()
+        inputs = desired.inputs or ProxyInputs()
         plan = self._build_plan(desired, inputs)
         if in_sync and (plan, inputs.certificates) == self._applied:
             return
@@ -298,11 +301,11 @@ class WebProxy:
             sites=desired.sites,
             servers=servers,
             spare=self._backends.spare_sites(),
-            sources=desired.own,
+            sources=desired.source_addresses,
             settings=inputs.settings,
-            plain=self._sockets.count("PLAIN"),
-            secure=self._sockets.count("SECURE"),
-            logged=self._access_log is not None,
+            http_sockets=self._sockets.count("PLAIN"),
+            tls_sockets=self._sockets.count("SECURE"),
+            access_log=self._access_log is not None,
         )
 
     @cached_property
@@ -394,7 +397,7 @@ class WebProxy:
             for port in sorted(self._sockets.conflicts)
         )
 
-    def _set_error(self, error: str, *, aloud: bool = True) -> None:
-        if aloud and error and error != self.error:
+    def _set_error(self, error: str, *, warn: bool = True) -> None:
+        if warn and error and error != self.error:
             log.warning("proxy cannot serve routes on this node", error=error)
         self.error = error

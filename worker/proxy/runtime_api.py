@@ -34,9 +34,9 @@ class HAProxyClient:
         ]
         return [line for line in output if line and not line.startswith(_SUCCESS_MESSAGES)]
 
-    async def get_pid(self, limit: float | None = RESPONSE_TIMEOUT) -> int:
+    async def get_pid(self, timeout: float | None = RESPONSE_TIMEOUT) -> int:
         """Return HAProxy's PID. If `timeout` is None, wait until it is ready to serve."""
-        lines = (await self.request("show info", limit)).splitlines()
+        lines = (await self.request("show info", timeout)).splitlines()
         info = dict(line.split(": ", 1) for line in lines if ": " in line)
         if "Pid" not in info:
             raise Unavailable("HAProxy has exited")

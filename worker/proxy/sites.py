@@ -20,8 +20,8 @@ TaskWeights = dict[tuple[str, str], dict[str, int]]  # by site and service: "10.
 class ServicePool(msgspec.Struct, frozen=True):
     """Represents one service on a route, with that service's route settings. `wakes` means that a request scales it up from zero."""
 
-    service: str
-    address: WebRoute
+    service_id: str
+    route: WebRoute
     wakes: bool = False
 
 
@@ -32,8 +32,8 @@ class Site(msgspec.Struct, frozen=True):
     pools: tuple[ServicePool, ...]
 
     @property
-    def address(self) -> WebRoute:
-        return self.pools[0].address
+    def route(self) -> WebRoute:
+        return self.pools[0].route
 
     @property
     def wakes(self) -> bool:
@@ -45,14 +45,14 @@ def build_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[Site, ...]:
     pools: defaultdict[str, list[ServicePool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
         for route in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
-            pools[route.host_path].append(ServicePool(endpoint.service_id, route, endpoint.wakes))
+            pools[route.host_path].append(ServicePool(endpoint.service_id, route, endpoint.scales_from_zero))
     return tuple(Site(_backend_name(key), _select_pools(pools[key])) for key in sorted(pools))
 
 
 def _select_pools(pools: list[ServicePool]) -> tuple[ServicePool, ...]:
-    if all(pool.address.weight for pool in pools):
-        return tuple(sorted(pools, key=lambda pool: -pool.address.weight))
-    return (next(pool for pool in pools if not pool.address.weight),)
+    if all(pool.route.weight for pool in pools):
+        return tuple(sorted(pools, key=lambda pool: -pool.route.weight))
+    return (next(pool for pool in pools if not pool.route.weight),)
 
 
 def _backend_name(host_path: str) -> str:
@@ -70,9 +70,9 @@ def compute_task_weights(
     result: TaskWeights = {}
     for site in sites:
         targets = {
-            pool.service: [*_task_addresses(pool.address, backends[pool.service], can_reach)] for pool in site.pools
+            pool.service_id: [*_task_addresses(pool.route, backends[pool.service_id], can_reach)] for pool in site.pools
         }
-        weights = _per_task_weights({pool.service: pool.address.weight for pool in site.pools}, targets)
+        weights = _per_task_weights({pool.service_id: pool.route.weight for pool in site.pools}, targets)
         for service, addresses in targets.items():
             result[site.name, service] = dict.fromkeys(addresses, weights[service])
     return result

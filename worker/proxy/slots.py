@@ -14,7 +14,7 @@ MIN_SLOTS = 4  # per service and route
 class ServerSlot(msgspec.Struct, frozen=True):
     """Represents one server slot. `target` is the task's "address:port", or "" if the slot is free."""
 
-    place: str = ""
+    target: str = ""
     weight: int = 1
 
 
@@ -49,13 +49,13 @@ def _resize_slots(site: str, service: str, current: ServerSlots, count: int) -> 
 
 
 def _assign_service_slots(weights: Mapping[str, int], current: ServerSlots) -> ServerSlots:
-    retained = {server.place for server in current.values()} & weights.keys()
+    retained = {server.target for server in current.values()} & weights.keys()
     new = iter([target for target in weights if target not in retained])
     slots, freed = {}, {}
     for key, server in current.items():
-        if server.place in retained:
-            slots[key] = ServerSlot(server.place, weights[server.place])
-        elif server.place:
+        if server.target in retained:
+            slots[key] = ServerSlot(server.target, weights[server.target])
+        elif server.target:
             freed[key] = FREE_SLOT
         else:
             slots[key] = _next_assignment(new, weights)
@@ -70,13 +70,13 @@ def _next_assignment(new: Iterator[str], weights: Mapping[str, int]) -> ServerSl
 def slot_update_commands(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> Iterator[str]:
     """Yield the runtime API commands that update the slots. New tasks are enabled first, so that a backend is never left empty."""
     for (site, name), server in after.items():
-        if server.place and before.get((site, name)) != server:
-            address, _, port = server.place.rpartition(":")
+        if server.target and before.get((site, name)) != server:
+            address, _, port = server.target.rpartition(":")
             yield f"set server {site}/{name} addr {address.strip('[]')} port {port}"
             yield f"set server {site}/{name} weight {server.weight}"
             yield f"set server {site}/{name} state ready"
     for (site, name), server in before.items():
-        if server.place and not after.get((site, name), FREE_SLOT).place:
+        if server.target and not after.get((site, name), FREE_SLOT).target:
             yield f"set server {site}/{name} state maint"
 
 

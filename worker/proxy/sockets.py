@@ -28,12 +28,12 @@ class ProxySockets:
         self.conflicts: set[int] = set()
         self.generation = 0
 
-    def open(self, published: Callable[[int], str], *, near: bool) -> None:
+    def open(self, published: Callable[[int], str], *, loopback_only: bool) -> None:
         """Listen on loopback or on all addresses. Ports that are in use are retried on the next call.
         A port for which `port_owner` names a publisher is skipped even if it could be bound, because the firewall forwards it
         elsewhere.
         """
-        addresses = _LOOPBACK_ADDRESSES if near else _WILDCARD_ADDRESSES
+        addresses = _LOOPBACK_ADDRESSES if loopback_only else _WILDCARD_ADDRESSES
         self.conflicts = set()
         for kind, port in PROXY_PORTS.items():
             if published(port) or {bound_address(sock) for sock in self._listeners[kind]} - {*addresses}:

@@ -22,7 +22,7 @@ DEFAULT_SITE = Site("any", (ServicePool("", WebRoute()),))
 def has_default_settings(route: WebRoute) -> bool:
     """Return whether the route has no custom settings and can therefore use a spare backend."""
     return (
-        replace(route, host="", path="", port=0, certificate="", exact=False, weight=0, also=[]) == DEFAULT_SITE.address
+        replace(route, host="", path="", port=0, certificate="", exact=False, weight=0, also=[]) == DEFAULT_SITE.route
     )
 
 
@@ -40,12 +40,11 @@ class BackendAllocator:
         """Return the sites with their backend names. If `forget` is set, drop the assignments of all other routes."""
         first = not self._backend_by_route
         names = {
-            site.address.host_path: self._backend_by_route.get(site.address.host_path)
-            or self._allocate_name(site, first)
+            site.route.host_path: self._backend_by_route.get(site.route.host_path) or self._allocate_name(site, first)
             for site in sites
         }
         self._backend_by_route = names if forget else {**self._backend_by_route, **names}
-        return tuple(Site(names[site.address.host_path], site.pools) for site in sites)
+        return tuple(Site(names[site.route.host_path], site.pools) for site in sites)
 
     def _allocate_name(self, site: Site, first: bool) -> str:
         if first:

@@ -30,8 +30,9 @@ class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     tty: bool = False
     stdin: bool = False
     stdin_once: bool = False
-    machines_dev: bool = False  # runs as non-root and bind-mounts the host's /dev/null
-    machines_root: bool = False  # runs as the host's root user and group
+    # runs as non-root and bind-mounts the host's /dev/null
+    mounts_host_dev: bool = msgspec.field(name="machines_dev", default=False)
+    is_host_root: bool = msgspec.field(name="machines_root", default=False)  # runs as the host's root user and group
     runtime: str = ""  # OCI runtime name; "" for the daemon's default
     log: Path | None = None  # CRI-format file; None disables logging
     log_max_size: int = -1  # bytes per file; -1 for unlimited

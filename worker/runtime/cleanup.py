@@ -44,7 +44,7 @@ async def clean_up_container(oci: OciRuntime, layout: BundleLayout, cgroup: Cgro
 async def abort_creation(layout: BundleLayout) -> None:
     """Kill the processes that are still creating the container: its monitor, the OCI runtime and its children."""
     for _ in range(_MAX_KILL_ATTEMPTS):
-        creators = _find_creator_pids(layout.folder)
+        creators = _find_creator_pids(layout.directory)
         if not creators:
             return
         for pid in creators:

@@ -39,7 +39,7 @@ class ExecProcess:
     def _reap(self) -> int:
         """Remove the exec's files and return its exit code, or 137 if the container was torn down before one was written."""
         exit = self._layout.exit_status()
-        shutil.rmtree(self._layout.folder, ignore_errors=True)
+        shutil.rmtree(self._layout.directory, ignore_errors=True)
         return exit.code if exit else 128 + signal.SIGKILL
 
     def resize(self, height: int, width: int) -> None:
@@ -60,12 +60,12 @@ async def start_exec(
     try:
         return await _start(monitors, runtime, layout, spec)
     except BaseException:
-        shutil.rmtree(layout.folder, ignore_errors=True)
+        shutil.rmtree(layout.directory, ignore_errors=True)
         raise
 
 
 async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLayout, spec: ExecSpec) -> ExecProcess:
-    process = layout.folder / "process.json"
+    process = layout.directory / "process.json"
     process.write_text(json.dumps(spec.process))
     program = wrap_with_private_null([str(runtime.binary)], tty=spec.tty, stdin=spec.stdin)
     argv = monitors.build_argv(runtime, program, layout.id, layout, None, tty=spec.tty, stdin=spec.stdin)
@@ -76,7 +76,7 @@ async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLa
         try:
             os.write(start_write, b"\0")  # let conmon fork
             pipes = {"_OCI_SYNCPIPE": sync.child_fd, "_OCI_ATTACHPIPE": attach.child_fd, "_OCI_STARTPIPE": start_read}
-            await monitors.spawn(argv, pipes, layout.folder)
+            await monitors.spawn(argv, pipes, layout.directory)
             sync.close_child_fd()
             attach.close_child_fd()
             await attach.read_message()

@@ -36,33 +36,33 @@ class BundleLayout:
     """
 
     id: str
-    folder: Path
+    directory: Path
 
     @property
     def config_file(self) -> Path:
-        return self.folder / "config.json"
+        return self.directory / "config.json"
 
     @property
     def launch_file(self) -> Path:
         """Return the path of the saved LaunchSpec, which a restarted daemon needs for recovery."""
-        return self.folder / "launch.json"
+        return self.directory / "launch.json"
 
     @property
     def launch_temp_file(self) -> Path:
         """Return the temporary path of the launch file, which a killed daemon may leave behind."""
-        return self.folder / "launch.new"
+        return self.directory / "launch.new"
 
     @property
     def pid_file(self) -> Path:
-        return self.folder / "pid"
+        return self.directory / "pid"
 
     @property
     def monitor_pid_file(self) -> Path:
-        return self.folder / "conmon.pid"
+        return self.directory / "conmon.pid"
 
     @property
     def exit_dir(self) -> Path:
-        return self.folder / "exit"
+        return self.directory / "exit"
 
     @property
     def exit_file(self) -> Path:
@@ -70,7 +70,7 @@ class BundleLayout:
 
     @property
     def oom_dir(self) -> Path:
-        return self.folder / "persist"
+        return self.directory / "persist"
 
     @property
     def oom_file(self) -> Path:
@@ -78,21 +78,21 @@ class BundleLayout:
 
     @property
     def attach_socket(self) -> Path:
-        return self.folder / "attach"
+        return self.directory / "attach"
 
     @property
     def control_fifo(self) -> Path:
         """Return the path of the monitor's command FIFO (resize the terminal, reopen the log)."""
-        return self.folder / "ctl"
+        return self.directory / "ctl"
 
     @property
     def runtime_log(self) -> Path:
         """Return the path of the OCI runtime's log for an exec, in JSON lines."""
-        return self.folder / "runtime.log"
+        return self.directory / "runtime.log"
 
     @property
     def execs_dir(self) -> Path:
-        return self.folder / "execs"
+        return self.directory / "execs"
 
     def prepare(self) -> None:
         """Remove the previous run's files and create the directories for the next run."""
@@ -111,7 +111,7 @@ class BundleLayout:
             self.oom_file,
             self.attach_socket,
             self.control_fifo,
-            self.folder / "winsz",
+            self.directory / "winsz",
             self.oom_dir / "exit",
             self.launch_temp_file,
             self.launch_file,

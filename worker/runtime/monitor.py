@@ -59,8 +59,8 @@ class ConmonLauncher:
     ) -> list[str]:
         """Return the conmon arguments common to containers and execs. `id` is the container ID; `program` starts the runtime's command."""
         argv = [self._binary, "--api-version", "1", "--cid", id, "--cuuid", id, "--name", id, "--full-attach"]
-        argv += ["--bundle", str(layout.folder)]
-        argv += ["--socket-dir-path", str(layout.folder), "--exit-dir", str(layout.exit_dir)]
+        argv += ["--bundle", str(layout.directory)]
+        argv += ["--socket-dir-path", str(layout.directory), "--exit-dir", str(layout.exit_dir)]
         argv += ["--container-pidfile", str(layout.pid_file), "--conmon-pidfile", str(layout.monitor_pid_file)]
         argv += ["--log-path", f"k8s-file:{log}" if log else "none", "--no-sync-log", "--log-level", "error"]
         argv += ["--runtime", program[0]]
@@ -78,7 +78,7 @@ class ConmonLauncher:
     ) -> int:
         # crun replaces the host's /dev/null with the container's own, and changes its owner only for non-root users. Most
         # containers can therefore skip the shell wrapper, which costs about 3% of a start.
-        if launch.tty or not (launch.machines_root and runtime.is_crun):
+        if launch.tty or not (launch.is_host_root and runtime.is_crun):
             program = wrap_with_private_null(program, tty=launch.tty, stdin=launch.stdin)
         argv = self.build_argv(runtime, program, launch.id, layout, log, tty=launch.tty, stdin=launch.stdin)
         argv += ["--persist-dir", str(layout.oom_dir)]
@@ -87,12 +87,14 @@ class ConmonLauncher:
         if launch.stdin and (launch.tty or not launch.stdin_once):
             argv.append("--leave-stdin-open")
         with SyncPipe() as sync:
-            await self.spawn(argv, {"_OCI_SYNCPIPE": sync.child_fd}, layout.folder, machines_dev=launch.machines_dev)
+            await self.spawn(
+                argv, {"_OCI_SYNCPIPE": sync.child_fd}, layout.directory, mounts_host_dev=launch.mounts_host_dev
+            )
             sync.close_child_fd()
             return parse_reported_pid(await sync.read_message())
 
     async def spawn(
-        self, argv: Sequence[str], pipes: dict[str, int], directory: Path, *, machines_dev: bool = False
+        self, argv: Sequence[str], pipes: dict[str, int], directory: Path, *, mounts_host_dev: bool = False
     ) -> None:
         """Start conmon and return once it has detached.
 
@@ -102,7 +104,7 @@ class ConmonLauncher:
         with ExitStack() as stack:
             fds = dict(pipes)
             if any(arg.startswith(_REDIRECT_STDIN) for arg in argv):
-                fds["NOTHING"] = stack.enter_context(open_private_null(pipe=machines_dev))
+                fds["NOTHING"] = stack.enter_context(open_private_null(pipe=mounts_host_dev))
             environment = {"PATH": os.environ.get("PATH", os.defpath)} | {name: str(fd) for name, fd in fds.items()}
             result = await run_process(argv, env=environment, pass_fds=tuple(fds.values()), cwd=directory)
         if result.code:

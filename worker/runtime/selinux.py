@@ -47,7 +47,7 @@ def is_supported() -> bool:
     return _ENFORCE_FILE.exists()
 
 
-def choose_labels(options: Mapping[str, str], taken: Collection[str]) -> SelinuxLabels:
+def choose_labels(options: Mapping[str, str], used_levels: Collection[str]) -> SelinuxLabels:
     """Choose labels for a new container. Raises ShoalError if the policy has no container types.
 
     The keys of `options` are LABEL_FIELDS or "disable". `used_levels` holds the levels of other containers.
@@ -57,7 +57,7 @@ def choose_labels(options: Mapping[str, str], taken: Collection[str]) -> Selinux
         raise ShoalError(
             f"the SELinux policy in {_POLICY_DIR} defines no container types: install container-selinux, or omit --selinux-enabled"
         )
-    level = options.get("level") or _unused_level(taken)
+    level = options.get("level") or _unused_level(used_levels)
     files = _override_context(
         contexts["file"], {"user": options.get("user", ""), "type": options.get("filetype", "")}, level
     )
@@ -77,10 +77,10 @@ def _override_context(context: str, overrides: Mapping[str, str], level: str) ->
     return ":".join([*fields, level] if len(parts) > 3 else fields)
 
 
-def _unused_level(taken: Collection[str]) -> str:
+def _unused_level(used_levels: Collection[str]) -> str:
     while True:
         low, high = sorted(random.sample(range(_CATEGORY_COUNT), 2))
-        if (level := f"s0:c{low},c{high}") not in taken:
+        if (level := f"s0:c{low},c{high}") not in used_levels:
             return level
 
 

@@ -24,10 +24,12 @@ class SpoolOverflow(Exception):
 class Spool:
     """Queues output for a single reader, spilling to disk. `put` never waits."""
 
-    def __init__(self, folder: Path, *, memory: int = MAX_MEMORY_BYTES, limit: int = MAX_BACKLOG_BYTES) -> None:
+    def __init__(
+        self, folder: Path, *, max_memory: int = MAX_MEMORY_BYTES, max_backlog: int = MAX_BACKLOG_BYTES
+    ) -> None:
         self._spill_dir = folder
-        self._max_memory = memory
-        self._max_backlog = limit
+        self._max_memory = max_memory
+        self._max_backlog = max_backlog
         self._chunks: deque[OutputChunk] = deque()
         self._memory_size = 0
         self._file: IO[bytes] | None = None

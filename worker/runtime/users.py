@@ -24,7 +24,7 @@ class ContainerUser(NamedTuple):
 
     uid: int
     gid: int
-    additional: list[int]
+    additional_gids: list[int]
     home: str
 
 

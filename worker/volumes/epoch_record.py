@@ -15,7 +15,7 @@ class VolumeHandover(msgspec.Struct, frozen=True):
     """Records that node `to` received all data as of time `at`, and is to become the primary of `epoch`."""
 
     to: str
-    number: int
+    epoch: int = msgspec.field(name="number")
     at: datetime
 
 
@@ -24,9 +24,9 @@ class EpochRecord(msgspec.Struct, frozen=True, kw_only=True):
     `original_name` is set if the volume was set aside. `handover` records a completed handover until the volume is used again.
     """
 
-    number: int
-    former: str = ""
-    given: VolumeHandover | None = None
+    epoch: int = msgspec.field(name="number")
+    original_name: str = msgspec.field(name="former", default="")
+    handover: VolumeHandover | None = msgspec.field(name="given", default=None)
 
 
 def read_epoch_record(directory: Path) -> EpochRecord | None:

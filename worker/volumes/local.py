@@ -116,7 +116,7 @@ class LocalVolumes:
             await asyncio.to_thread((staging / "_data").mkdir, parents=True, mode=0o755)
             yield staging / "_data"
             if set_aside and name in self._volumes:
-                await self.set_aside(name, self.number_of(name) or 1)
+                await self.set_aside(name, self.epoch_for(name) or 1)
             async with self._locks[name]:
                 self._require_name_free(name)
                 await self._create(name, {}, dict(labels or {}), staging)
@@ -125,7 +125,7 @@ class LocalVolumes:
 
     # -- epochs, promotion and demotion
 
-    number_of: Callable[[str], int] = staticmethod(lambda name: 0)
+    epoch_for: Callable[[str], int] = staticmethod(lambda name: 0)
     """Returns the epoch for a new volume of this name, or 0 if this node is not its primary."""
 
     def epoch_records(self) -> Mapping[str, EpochRecord]:
@@ -133,10 +133,10 @@ class LocalVolumes:
 
     def epochs(self) -> Mapping[str, int]:
         """Return the epoch of each volume's data, excluding volumes that were set aside."""
-        return {name: record.number for name, record in self._epoch_records.items() if not record.former}
+        return {name: record.epoch for name, record in self._epoch_records.items() if not record.original_name}
 
     def record_epoch(self, name: str, epoch: int, handover: VolumeHandover | None = None) -> None:
-        record = EpochRecord(number=epoch, given=handover)
+        record = EpochRecord(epoch=epoch, handover=handover)
         if self._epoch_records.get(name) != record:
             self._write_epoch_record(name, record)
 
@@ -176,7 +176,9 @@ class LocalVolumes:
             new_name = next(free for free in names if free not in self._volumes)
             self._write_epoch_record(
                 name,
-                EpochRecord(number=self._epoch_records[name].number if name in self._epoch_records else 0, former=name),
+                EpochRecord(
+                    epoch=self._epoch_records[name].epoch if name in self._epoch_records else 0, original_name=name
+                ),
             )
             renamed = msgspec.structs.replace(info, name=new_name, mountpoint=str(self._data_dir(new_name)))
             write_file(self._directory / name / "volume.json", msgspec.json.encode(renamed))
@@ -207,11 +209,11 @@ class LocalVolumes:
             labels=labels or None,
             options=options or None,
         )
-        epoch = self.number_of(name)
+        epoch = self.epoch_for(name)
         with translate_disk_full("the volume"):
             await asyncio.to_thread(self._create_on_disk, info, content, epoch)
         if epoch:
-            self._epoch_records[name] = EpochRecord(number=epoch)
+            self._epoch_records[name] = EpochRecord(epoch=epoch)
         self._volumes[name], self._list_cache = info, None
         self._publish_event("create", name)
         return info
@@ -224,7 +226,7 @@ class LocalVolumes:
             _sync_filesystem(content)
         os.chmod(staging, 0o711)
         if epoch:
-            write_file(staging / EPOCH_FILE, msgspec.json.encode(EpochRecord(number=epoch)))
+            write_file(staging / EPOCH_FILE, msgspec.json.encode(EpochRecord(epoch=epoch)))
         write_file(staging / "volume.json", msgspec.json.encode(info))
         os.rename(staging, self._directory / info.name)
         sync_directory(self._directory)

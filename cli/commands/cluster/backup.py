@@ -66,7 +66,7 @@ def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) ->
             f"WARNING! {file} is not encrypted and contains the cluster's keys and secrets.",
             err=True,
         )
-    print(f"Backed up cluster {header.cluster_id} to {file} (state as of {header.made}).")
+    print(f"Backed up cluster {header.cluster_id} to {file} (state as of {header.created_at}).")
 
 
 @command(
@@ -93,10 +93,12 @@ def restore(
     header, data = read_backup(file, passphrase_file)
     query = {"listen": listen_addr, "advertise": advertise_addr, "dataPath": data_path_addr}
     with session.client.stream(
-        "POST", RESTORE_PATH, query=query, body=data, kind="application/octet-stream"
+        "POST", RESTORE_PATH, query=query, body=data, content_type="application/octet-stream"
     ) as response:
         node = response.json()
-    print(f"Restored cluster {header.cluster_id} to its state as of {header.made}. Node {node} is its only manager.")
+    print(
+        f"Restored cluster {header.cluster_id} to its state as of {header.created_at}. Node {node} is its only manager."
+    )
 
 
 def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, bytes]:
@@ -105,7 +107,9 @@ def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, by
         data = stream.read()
     try:
         header = files.read_backup_header(data)
-        return header, decrypt_backup(data, read_passphrases(passphrase_file)) if header.sealing is not None else data
+        return header, decrypt_backup(
+            data, read_passphrases(passphrase_file)
+        ) if header.encryption is not None else data
     except ShoalError as error:
         raise CliError(f"{file}: {error.message}") from None
 

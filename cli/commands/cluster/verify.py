@@ -31,7 +31,7 @@ _KIND_LABELS = {  # user-facing objects; registry blobs are stored on the nodes
     model.User: "users",
     model.Receiver: "receivers of messages",
     model.BackupTarget: "targets of backups",
-    model.RegistryAccount: "accounts for registries",
+    model.ClusterCredentials: "accounts for registries",
     model.RegistryTag: "images of the registry",
 }
 
@@ -71,9 +71,9 @@ def verify(file: str, passphrase_file: str, form: str, no_trunc: bool) -> None:
     except ShoalError as error:
         raise CliError(f"{file}: {error.message}") from None
     if not form:
-        sealed = "encrypted" if header.sealing else "not encrypted, so all secrets are readable"
+        sealed = "encrypted" if header.encryption else "not encrypted, so all secrets are readable"
         print(
-            f"{escape_controls(file)} is a valid backup of cluster {header.cluster_id} as of {header.made} ({sealed}).\n"
+            f"{escape_controls(file)} is a valid backup of cluster {header.cluster_id} as of {header.created_at} ({sealed}).\n"
         )
     print_list(summaries, _COLUMNS, [*_COLUMNS], form=form, trunc=not no_trunc)
 

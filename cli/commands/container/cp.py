@@ -68,7 +68,7 @@ def _copy_from_container(client: Client, src: CopyPath, dest: CopyPath, *, owner
 def _copy_to_container(client: Client, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:
     dest, dest_kind = resolve_container_target(client, dest)
     if src.is_stream:
-        if not dest_kind.folder:
+        if not dest_kind.is_dir:
             raise CliError(f"destination {dest.container}:{dest.path} must be a directory when copying from STDIN")
         with open_input("-", "an archive") as file:
             upload_archive(client, dest.container, dest.path, read_chunks(file), owners=owners)
@@ -78,4 +78,4 @@ def _copy_to_container(client: Client, src: CopyPath, dest: CopyPath, *, owners:
     source = os.path.realpath(src.path) if follow or is_contents_only(src.path) else src.path.rstrip("/") or "/"
     is_dir = os.path.isdir(source) and not os.path.islink(source)
     target = resolve_destination(src.path, is_dir, dest.path, dest_kind)
-    upload_archive(client, dest.container, target.folder, pack_tar(source, target.name), owners=owners)
+    upload_archive(client, dest.container, target.directory, pack_tar(source, target.name), owners=owners)

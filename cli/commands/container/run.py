@@ -53,7 +53,7 @@ def _run_in_foreground(session: Session, container: str, params: dict[str, Any],
     streams = AttachOptions(request["AttachStdin"], request["Tty"], params["detach_keys"])
     outputs = (request["AttachStdout"], request["AttachStderr"])
     attachment = ContainerAttachment(session.client, container, streams, outputs=outputs)
-    return attachment.run(removed=params["remove"], proxy=params["sig_proxy"])
+    return attachment.run(auto_remove=params["remove"], proxy=params["sig_proxy"])
 
 
 def _check_terminal_options(params: dict[str, Any], request: dict[str, Any]) -> None:

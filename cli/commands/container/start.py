@@ -40,7 +40,7 @@ def start(session: Session, attach: bool, detach_keys: str, interactive: bool, n
     streams = AttachOptions(interactive and bool(config.get("OpenStdin")), bool(config.get("Tty")), detach_keys)
     check_terminal(streams.stdin, streams.tty)
     auto_remove = bool(container["HostConfig"].get("AutoRemove"))
-    raise SilentExit(ContainerAttachment(session.client, container["Id"], streams).run(removed=auto_remove))
+    raise SilentExit(ContainerAttachment(session.client, container["Id"], streams).run(auto_remove=auto_remove))
 
 
 def _start_by_name(client: Client, name: str) -> None:

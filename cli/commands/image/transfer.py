@@ -26,7 +26,7 @@ def load(session: Session, source: str, quiet: bool) -> None:
     with open_input(source, "an image archive") as file:
         body = _upload_body(file, "Loading", quiet)
         with session.client.stream(
-            "POST", "/images/load", query={"quiet": quiet}, body=body, kind="application/x-tar"
+            "POST", "/images/load", query={"quiet": quiet}, body=body, content_type="application/x-tar"
         ) as response:
             print_progress_messages(response.iter_json(), quiet=quiet)
 
@@ -66,7 +66,7 @@ def import_(
     with open_input(source, "a tar archive") as file:
         body = _upload_body(file, "Importing", quiet=False)
         with session.client.stream(
-            "POST", "/images/create", query=query, body=body, kind="application/x-tar"
+            "POST", "/images/create", query=query, body=body, content_type="application/x-tar"
         ) as response:
             print_progress_messages(response.iter_json())
 

@@ -35,7 +35,7 @@ def ok_to_stop(session: Session, node: str, form: str) -> None:
     elif report["findings"]:
         print(
             f"{escape_controls(report['node'])} is not safe to stop:",
-            *format_findings(report["findings"], colour=should_use_color()),
+            *format_findings(report["findings"], color=should_use_color()),
             sep="\n",
         )
     else:

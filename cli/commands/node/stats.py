@@ -21,7 +21,7 @@ class ResourceUsage(NamedTuple):
     """Holds the usage and capacity of one resource. The capacity is 0 if the node did not report."""
 
     used: float = 0.0
-    whole: float = 0.0
+    capacity: float = 0.0
 
 
 class NodeUsage(NamedTuple):
@@ -46,7 +46,7 @@ def stats(session: Session, form: str) -> None:
     ready = {node["ID"] for node in nodes if node["Status"]["State"] == "ready"}
     rows = node_usage_rows(nodes, fetch_cluster_usage(session.client, NODES, ready))
     print_list(rows, _COLUMNS, DEFAULT_COLUMNS, form=form)
-    if unresponsive := [node_hostname(row.node) for row in rows if not row.cpu.whole]:
+    if unresponsive := [node_hostname(row.node) for row in rows if not row.cpu.capacity]:
         print(f"no response from nodes: {', '.join(unresponsive)}", file=sys.stderr)
 
 
@@ -65,11 +65,13 @@ def _node_usage(node: dict[str, Any], used: list[float] | None, disk: list[float
 
 
 def _format_percent(usage: ResourceUsage) -> str:
-    return f"{100 * usage.used / usage.whole:.0f}%" if usage.whole else "--"
+    return f"{100 * usage.used / usage.capacity:.0f}%" if usage.capacity else "--"
 
 
 def _format_sizes(usage: ResourceUsage) -> str:
-    return f"{format_binary_size(int(usage.used))} / {format_binary_size(int(usage.whole))}" if usage.whole else "--"
+    return (
+        f"{format_binary_size(int(usage.used))} / {format_binary_size(int(usage.capacity))}" if usage.capacity else "--"
+    )
 
 
 _COLUMNS: Columns = {

@@ -29,7 +29,7 @@ def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) 
 
 def print_services(services: list[dict[str, Any]], *, form: str, quiet: bool) -> None:
     services = sorted(services, key=lambda s: s["Spec"]["Name"])
-    completed = {"Replicas": ("REPLICAS", lambda s: format_replicas(s, whole=True))}
+    completed = {"Replicas": ("REPLICAS", lambda s: format_replicas(s, detailed=True))}
     optional = [name for name, has_value in OPTIONAL_COLUMNS.items() if any(map(has_value, services))]
     visible = [*DEFAULT_COLUMNS, *optional]
     print_list(services, COLUMNS if form else {**COLUMNS, **completed}, visible, form=form, quiet="ID" if quiet else "")
@@ -42,22 +42,22 @@ def service_mode(service: dict[str, Any]) -> str:
     return next((name for key, name in names.items() if mode.get(key) is not None), "replicated")
 
 
-def format_replicas(service: dict[str, Any], *, whole: bool = False) -> str:
+def format_replicas(service: dict[str, Any], *, detailed: bool = False) -> str:
     """Format the REPLICAS column: "2/3", "2/3 (max 1 per node)", or "0/1 (1/1 completed)" for a job.
     With `detailed`, also show completed tasks of other services, and mark those that are stopped, unhealthy or awaiting approval.
     """
     status, health = service.get("ServiceStatus") or {}, service.get("Health") or {}
     running, desired = status.get("RunningTasks", 0), status.get("DesiredTasks", 0)
-    if whole and service.get("Stopped"):
+    if detailed and service.get("Stopped"):
         return f"{running}/{desired} (stopped)"
     done = health.get("Done") or status.get("CompletedTasks", 0)
-    if (done and whole) or "job" in service_mode(service):
+    if (done and detailed) or "job" in service_mode(service):
         job = (service["Spec"].get("Mode") or {}).get("ReplicatedJob") or {}
         total = health.get("Wanted") or job.get("TotalCompletions") or desired + done
         return f"{running}/{desired} ({done}/{total} completed)"
-    if whole and (service.get("Trial") or {}).get("AskedAt"):
+    if detailed and (service.get("Trial") or {}).get("AskedAt"):
         return f"{running}/{desired} (awaiting approval)"
-    if whole and health.get("Why", "").startswith("unhealthy"):
+    if detailed and health.get("Why", "").startswith("unhealthy"):
         return f"{running}/{desired} (unhealthy)"
     limit = ((service["Spec"].get("TaskTemplate") or {}).get("Placement") or {}).get("MaxReplicas")
     return f"{running}/{desired}" + (f" (max {limit} per node)" if limit else "")

@@ -48,7 +48,7 @@ def update(
     client = session.client
     service = client.get(object_path("services", name))
     spec = service["Spec"] if rollback else _build_updated_spec(client, service["Spec"])
-    service_id = update_service(client, service, spec, rollback=rollback, with_account=with_registry_auth)
+    service_id = update_service(client, service, spec, rollback=rollback, with_registry_auth=with_registry_auth)
     print(name, flush=True)
     wait_for_service(client, service_id, detach=detach, quiet=quiet, rollback=rollback)
 
@@ -71,13 +71,18 @@ def _build_updated_spec(client: Client, old: dict[str, Any]) -> dict[str, Any]:
 
 
 def update_service(
-    client: Client, found: dict[str, Any], spec: dict[str, Any], *, rollback: bool = False, with_account: bool = False
+    client: Client,
+    found: dict[str, Any],
+    spec: dict[str, Any],
+    *,
+    rollback: bool = False,
+    with_registry_auth: bool = False,
 ) -> str:
     """Replace a service's spec and return its ID. The request fails if the service has changed since it was read."""
     response = client.post(
         object_path("services", found["ID"], "update"),
         spec,
-        service_auth_headers(spec) if with_account else {},
+        service_auth_headers(spec) if with_registry_auth else {},
         version=found["Version"]["Index"],
         rollback="previous" if rollback else None,
     )

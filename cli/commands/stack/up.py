@@ -110,7 +110,7 @@ def up(
     if detach and not wait:
         DeploymentMonitor(client, plan).wait_until_started(lines)
         if not as_json:
-            print_service_addresses(node, project.name, changed, every=True)
+            print_service_addresses(node, project.name, changed, include_empty=True)
         return
     try:
         if watcher:
@@ -119,7 +119,7 @@ def up(
             watcher.run(plan)
             return
         wait_only = wait or as_json
-        monitor = wait_for_stack(client, plan, lines, limit=wait_timeout, strict=wait_only)
+        monitor = wait_for_stack(client, plan, lines, timeout=wait_timeout, strict=wait_only)
         if not as_json:
             print_service_addresses(node, project.name, changed)
         if not wait_only:
@@ -142,14 +142,18 @@ def _create_watch_session(client: Client, project: Project, *, builds: bool) -> 
 
 
 def wait_for_stack(
-    client: Client, plan: Plan, lines: StatusLines, *, limit: int = 0, strict: bool = True
+    client: Client, plan: Plan, lines: StatusLines, *, timeout: int = 0, strict: bool = True
 ) -> DeploymentMonitor:
     """Wait for a deployment's services to converge.
 
     With `strict`, raise CliError if one fails. Otherwise monitor new tasks only briefly, because their logs are shown next.
     """
-    monitor = DeploymentMonitor(client, plan) if strict else DeploymentMonitor(client, plan, calm=SHORT_MONITOR_PERIOD)
-    monitor.wait_until_converged(lines, limit=limit, strict=strict)
+    monitor = (
+        DeploymentMonitor(client, plan)
+        if strict
+        else DeploymentMonitor(client, plan, max_monitor_period=SHORT_MONITOR_PERIOD)
+    )
+    monitor.wait_until_converged(lines, timeout=timeout, strict=strict)
     return monitor
 
 

@@ -78,7 +78,7 @@ def _wait_for_rotation(session: Session, quiet: bool) -> None:
             while True:
                 progress = rotation_progress(session.client.get("/swarm"), session.client.get("/nodes"))
                 area.update(progress.lines)
-                if progress.over:
+                if progress.complete:
                     return
                 time.sleep(POLL_INTERVAL)
     except KeyboardInterrupt:
@@ -95,8 +95,8 @@ class RotationProgress(NamedTuple):
     nodes: int
     certified: int
     trusting: int
-    late: tuple[str, ...]
-    over: bool
+    unreachable: tuple[str, ...]
+    complete: bool
 
     @property
     def lines(self) -> list[str]:
@@ -105,9 +105,9 @@ class RotationProgress(NamedTuple):
             f"  rotated TLS certificates: {self.certified}/{self.nodes} nodes",
             f"  rotated CA certificates: {self.trusting}/{self.nodes} nodes",
         ]
-        if self.late:
+        if self.unreachable:
             hint = "reconnect them (run `shoal swarm unlock` on locked managers) or remove them with `shoal node rm`"
-            lines.append(f"  unreachable: {', '.join(self.late)}: {hint}")
+            lines.append(f"  unreachable: {', '.join(self.unreachable)}: {hint}")
         return lines
 
 
@@ -126,8 +126,8 @@ def rotation_progress(swarm: Json, nodes: Sequence[Json]) -> RotationProgress:
         nodes=len(nodes),
         certified=len(certified),
         trusting=len(trusting),
-        late=tuple(node.get("Description", {}).get("Hostname") or node["ID"] for node in unreachable),
-        over=not rotating and len(done) + len(unreachable) == len(nodes),
+        unreachable=tuple(node.get("Description", {}).get("Hostname") or node["ID"] for node in unreachable),
+        complete=not rotating and len(done) + len(unreachable) == len(nodes),
     )
 
 

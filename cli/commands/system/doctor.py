@@ -48,14 +48,14 @@ def doctor(session: Session, repair: bool, form: str) -> None:
     if form:
         print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     else:
-        print(*format_doctor_report(report, colour=should_use_color()), sep="\n")
+        print(*format_doctor_report(report, color=should_use_color()), sep="\n")
     if any(finding["level"] == "error" for finding in report["findings"]):
         raise SilentExit(1)
 
 
-def format_doctor_report(report: dict[str, Any], *, colour: bool = False) -> Iterator[str]:
+def format_doctor_report(report: dict[str, Any], *, color: bool = False) -> Iterator[str]:
     groups = _group_findings(report["findings"])
-    yield from format_findings(report["findings"], colour=colour)
+    yield from format_findings(report["findings"], color=color)
     count = len(report["nodes"])
     scope = f"{count} node{'' if count == 1 else 's'}"
     levels = [level for level, _, _ in groups]
@@ -63,12 +63,12 @@ def format_doctor_report(report: dict[str, Any], *, colour: bool = False) -> Ite
     yield f"Checked {scope}: {', '.join(counts) or 'no problems found'}."
 
 
-def format_findings(findings: list[dict[str, Any]], *, colour: bool = False) -> Iterator[str]:
+def format_findings(findings: list[dict[str, Any]], *, color: bool = False) -> Iterator[str]:
     """Yield each finding with its suggested next step. Identical findings from several nodes are merged."""
     for (level_name, text, step), nodes in _group_findings(findings).items():
         level = level_name.ljust(_LEVEL_WIDTH)
         yield (
-            f"{colorize(level, _LEVEL_COLORS.get(level_name, '')) if colour else level} "
+            f"{colorize(level, _LEVEL_COLORS.get(level_name, '')) if color else level} "
             f" {escape_controls(_format_node_prefix(nodes) + text)}"
         )
         if step:

@@ -23,7 +23,7 @@ class ResourceKind(NamedTuple):
     """
 
     filter: str
-    there: Callable[[str], str] | None = None
+    api_path: Callable[[str], str] | None = None
     containers: bool = True  # whether standalone containers can use it
 
 
@@ -116,7 +116,7 @@ def _list_or_empty(client: Client, path: str, **query: Any) -> list[dict[str, An
 
 
 def _resource_exists(client: Client, kind: str, name: str) -> bool:
-    path = _KINDS[kind].there
+    path = _KINDS[kind].api_path
     if path is None:
         return True
     try:

@@ -39,7 +39,7 @@ def _post_with_progress(session: Session, action: str, request: dict[str, Any], 
     from cli.api.fastjson import encode
 
     with session.client.stream(
-        "POST", f"{VOLUMES_PATH}/{action}", body=encode(request), kind="application/json"
+        "POST", f"{VOLUMES_PATH}/{action}", body=encode(request), content_type="application/json"
     ) as response:
         print_progress_messages(response.iter_json(), quiet=quiet)
 

@@ -20,10 +20,10 @@ def choose_accelerator(image: VmImage) -> str:
     """Return the value for QEMU's -accel."""
     if not Path("/dev/kvm").exists():
         return TCG
-    memory = image.folder / "accelerator"
-    if not memory.exists():
-        memory.write_text(KVM if _can_boot(image, KVM) else TCG)
-    return memory.read_text()
+    cache_file = image.folder / "accelerator"
+    if not cache_file.exists():
+        cache_file.write_text(KVM if _can_boot(image, KVM) else TCG)
+    return cache_file.read_text()
 
 
 def _can_boot(image: VmImage, accelerator: str) -> bool:

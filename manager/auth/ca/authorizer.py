@@ -124,7 +124,7 @@ class PeerAuthorizer:
         if node is None:
             removed = [id for cluster in self._store.view().all(Cluster) for id in cluster.removed_nodes]
             return peer.node_id not in removed
-        return removal.effective_role(node) == "manager" or peer.begin > node.demoted_at.timestamp()
+        return removal.effective_role(node) == "manager" or peer.not_before > node.demoted_at.timestamp()
 
     @contextmanager
     def _track_request(self, request: web.Request, peer: Peer, path: str) -> Iterator[None]:

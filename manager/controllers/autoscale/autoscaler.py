@@ -48,12 +48,12 @@ class Autoscaler:
         with suppress(VersionConflict, Unavailable, NoSpace):
             await self._store.commit([Put(service)], leading=True)
             status, name = service.scaling or ScalingStatus(), service.spec.name
-            if status.trouble:
-                log.warning("failed to collect autoscaling metrics", service=name, reason=status.trouble)
+            if status.error:
+                log.warning("failed to collect autoscaling metrics", service=name, reason=status.error)
             else:
                 log.info(
                     "autoscaled service",
                     service=name,
                     tasks=desired_replicas(service.spec.mode),
-                    reason=status.why,
+                    reason=status.reason,
                 )

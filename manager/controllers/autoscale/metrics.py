@@ -38,7 +38,7 @@ def is_task_serving(view: View, task: Task) -> bool:
 
 def supports_load_reports(view: View, node_id: str) -> bool:
     node = view.get(Node, node_id)
-    return node is not None and AUTOSCALE in node.description.task_fields
+    return node is not None and AUTOSCALE in node.description.features
 
 
 def proxy_node_ids(view: View) -> list[str]:

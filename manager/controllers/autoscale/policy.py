@@ -31,7 +31,7 @@ class Recommendation(NamedTuple):
 
     at: float
     tasks: int
-    why: str = ""
+    reason: str = ""
 
 
 def recommend_replicas(

@@ -79,23 +79,26 @@ class LoadTracker:
         wakeable = [service.id for service in autoscaled_services(view) if wakes_on_request(service.spec)]
         self._proxy_nodes = proxy_node_ids(view) if wakeable else []
         return {
-            node_id: LoadRequest(tasks=tasks[node_id], numbers=metrics[node_id], visits=wakeable)
+            node_id: LoadRequest(tasks=tasks[node_id], metrics=metrics[node_id], idle_services=wakeable)
             for node_id in {*tasks, *metrics, *self._proxy_nodes}
         }
 
     def process_reports(self, view: View, reports: LoadReports, now: float) -> Iterator[Service]:
         """Yield the services whose replica count or scaling status changes. `now` is in monotonic seconds."""
         previous, self._cpu_samples = self._cpu_samples, {}
-        metrics = {key: value for report in reports.values() for key, value in report.numbers.items()}
+        metrics = {key: value for report in reports.values() for key, value in report.metrics.items()}
         services = [*autoscaled_services(view)]
         for service in services:
             tasks = current_tasks(view, service)
             loads = [self._task_load(view, service, task, reports, metrics, previous.get(task.id)) for task in tasks]
             error = metrics_error(view, service, tasks, reports, metrics)
-            scaling = replace(service.scaling or ScalingStatus(), trouble=self._debounce_error(service, error))
+            scaling = replace(service.scaling or ScalingStatus(), error=self._debounce_error(service, error))
             if (decision := self._decide_replicas(service, loads, metrics.get(service.id), reports, now)) is not None:
                 scaling = replace(
-                    scaling, at=view.now, before=desired_replicas(service.spec.mode) or 0, why=decision.why
+                    scaling,
+                    at=view.now,
+                    previous_replicas=desired_replicas(service.spec.mode) or 0,
+                    reason=decision.reason,
                 )
                 spec = with_replica_count(service.spec, decision.tasks)
                 yield replace(service, spec=spec, scaled_at=service.version.index, scaling=scaling)
@@ -157,4 +160,4 @@ class LoadTracker:
         self._failed_polls[service.id] = self._failed_polls[service.id] + 1 if error else 0
         if self._failed_polls[service.id] >= MAX_FAILED_POLLS or not error:
             return error
-        return service.scaling.trouble if service.scaling else ""
+        return service.scaling.error if service.scaling else ""

@@ -127,8 +127,6 @@ class CertificateController:
 def _has_node_support_changed(change: ObjectChange) -> bool:
     """Return whether a node's role or features changed, which may mean that all managers can now read certificate records."""
     states = [
-        (node.spec.role, node.description.task_fields)
-        for node in (change.before, change.after)
-        if isinstance(node, Node)
+        (node.spec.role, node.description.features) for node in (change.before, change.after) if isinstance(node, Node)
     ]
     return states[:1] != states[1:]

@@ -76,14 +76,14 @@ def registered_domain(name: str) -> str:
 
 def next_order_time(view: View, certificate: WebCertificate) -> datetime:
     """Return when to order or renew the certificate, allowing for backoff and the weekly rate limit."""
-    at = max(certificate.renew_at, certificate.next_try)
+    at = max(certificate.renew_at, certificate.retry_at)
     if certificate.chain:
         return at
     domain = registered_domain(certificate.spec.name)
     issued = sorted(
-        other.since
+        other.not_before
         for other in view.all(WebCertificate)
-        if other.chain and registered_domain(other.spec.name) == domain and other.since > view.now - WEEK
+        if other.chain and registered_domain(other.spec.name) == domain and other.not_before > view.now - WEEK
     )
     return max(at, issued[-MAX_CERTIFICATES_PER_WEEK] + WEEK) if len(issued) >= MAX_CERTIFICATES_PER_WEEK else at
 
@@ -104,12 +104,12 @@ def record_issuance(
         spec=WebCertificateSpec(name=names[0], names=names),
         chain=chain,
         sealed_key=sealed_key,
-        since=since,
-        until=until,
+        not_before=since,
+        not_after=until,
         renew_at=renew_at or since + renew_after,
         order=b"",
         failures=0,
-        trouble="",
+        error="",
     )
 
 
@@ -128,8 +128,8 @@ def record_failure(
         certificate,
         order=b"",
         failures=certificate.failures + 1,
-        trouble=error,
-        next_try=max(now + backoff_delay(certificate.failures, MIN_RETRY_DELAY, MAX_RETRY_DELAY), not_before or now),
+        error=error,
+        retry_at=max(now + backoff_delay(certificate.failures, MIN_RETRY_DELAY, MAX_RETRY_DELAY), not_before or now),
     )
     valid = [name for name in certificate.spec.names if name not in {*failed}]
     if not valid or len(valid) == len(certificate.spec.names):

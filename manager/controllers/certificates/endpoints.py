@@ -80,7 +80,7 @@ class WebSettingsApi(Endpoints):
                 Put(replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault)))
                 for cluster in view.all(Cluster)
             ]
-            services = () if body.labels is None else traefik_setting_updates(view, count=body.labels == "traefik")
+            services = () if body.labels is None else traefik_setting_updates(view, enabled=body.labels == "traefik")
             return [*changes, *services], None
 
         return await self._commit_and_respond(build)
@@ -93,7 +93,7 @@ class WebSettingsApi(Endpoints):
             matches = [cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, name)]
             if not matches:
                 raise NotFound(f"no ACME certificate found for {name}: list routes with `shoal web ls`")
-            return [Put(replace(cert, next_try=EPOCH, renew_at=EPOCH)) for cert in matches], None
+            return [Put(replace(cert, retry_at=EPOCH, renew_at=EPOCH)) for cert in matches], None
 
         return await self._commit_and_respond(build)
 

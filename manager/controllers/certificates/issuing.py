@@ -59,7 +59,7 @@ async def issue(store: Store, vault: Vault, certificate: WebCertificate, names: 
     log.info("certificate issued", names=order.names, until=f"{validity[1]:%Y-%m-%d %H:%M} UTC")
 
 
-async def advise(store: Store, vault: Vault, certificate: WebCertificate) -> None:
+async def apply_renewal_info(store: Store, vault: Vault, certificate: WebCertificate) -> None:
     """Renew earlier if the CA's renewal information requests it, as it does before a revocation. Raises AcmeError."""
     config = get_web_config(store.view())
     if not config.account:

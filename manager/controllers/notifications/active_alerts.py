@@ -74,8 +74,8 @@ class AlertTracker:
 
     async def _poll_node(self, node: Node, semaphore: asyncio.Semaphore) -> None:
         async with semaphore:
-            report = await request_node_report(self._context, node, wire.NetworkRequest(id="", whole=True))
-        if isinstance(report, wire.NetworkReport) and report.ended:
+            report = await request_node_report(self._context, node, wire.NetworkRequest(id="", all_checks=True))
+        if isinstance(report, wire.NetworkReport) and report.finished_at:
             self._node_alerts[node.id] = node_alerts(node, report.findings)
 
 

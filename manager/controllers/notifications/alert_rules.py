@@ -6,7 +6,15 @@ from collections.abc import Collection, Iterable, Iterator
 
 from common.model import Alert, Node, Service
 from common.protocol.checkup import ERROR, WARNING, Finding, sort_findings
-from manager.api.cluster_checks import ClusterState, accounts, certificates, nodes, quorum, service_findings, web
+from manager.api.cluster_checks import (
+    ClusterState,
+    check_accounts,
+    check_certificates,
+    check_nodes,
+    check_quorum,
+    check_web,
+    service_findings,
+)
 from manager.api.summaries import stack_name_of
 from manager.state.canary import awaits_approval
 from manager.state.health import HEALTHY, assess_health
@@ -39,9 +47,9 @@ _RESOLUTION_MESSAGES = {
 }
 
 
-def cluster_alerts(view: View, votes: bool) -> Iterator[Alert]:
-    state = ClusterState(view, votes=votes)
-    for check in (quorum, nodes, certificates, web, accounts):
+def cluster_alerts(view: View, uses_raft: bool) -> Iterator[Alert]:
+    state = ClusterState(view, uses_raft=uses_raft)
+    for check in (check_quorum, check_nodes, check_certificates, check_web, check_accounts):
         yield from _alerts_from_findings(check(state))
 
 
@@ -65,24 +73,24 @@ def resolution_message(view: View, alert: Alert, reporting: Collection[str]) -> 
     `reporting` holds the names of the nodes that have reported their findings.
     """
     if alert.topic in SERVICE_TOPICS:
-        service = next(iter(view.find(Service, "name", alert.about)), None)
+        service = next(iter(view.find(Service, "name", alert.subject)), None)
         if service is None:
-            return f"service {alert.about} was removed"
+            return f"service {alert.subject} was removed"
         if alert.topic == UPDATES:
             return (
                 ""
                 if awaits_approval(service)
-                else f"the update of service {alert.about} is no longer awaiting approval"
+                else f"the update of service {alert.subject} is no longer awaiting approval"
             )
         healthy = assess_health(view, service).state == HEALTHY and not last_run_error(service)
-        return f"service {alert.about} is healthy again" if healthy else ""
-    if not alert.about:
+        return f"service {alert.subject} is healthy again" if healthy else ""
+    if not alert.subject:
         return _RESOLUTION_MESSAGES[alert.topic]
-    node = next(iter(view.find(Node, "hostname", alert.about)), None)
+    node = next(iter(view.find(Node, "hostname", alert.subject)), None)
     if node is None:
-        return f"node {alert.about} was removed"
-    confirmed = node.status.state == "ready" if alert.topic in (NODES, WEB) else alert.about in reporting
-    return f"node {alert.about}: {_RESOLUTION_MESSAGES[alert.topic]}" if confirmed else ""
+        return f"node {alert.subject} was removed"
+    confirmed = node.status.state == "ready" if alert.topic in (NODES, WEB) else alert.subject in reporting
+    return f"node {alert.subject}: {_RESOLUTION_MESSAGES[alert.topic]}" if confirmed else ""
 
 
 def _alerts_from_findings(findings: Iterable[Finding]) -> Iterator[Alert]:
@@ -97,7 +105,7 @@ def _alert_from_finding(finding: Finding, subject: str, stack: str = "") -> Aler
     text = f"node {subject}: {finding.text}" if subject and finding.topic not in SERVICE_TOPICS else finding.text
     return Alert(
         topic=finding.topic,
-        about=subject,
+        subject=subject,
         stack=stack,
         level=finding.level,
         text=text[:_MAX_TEXT_LENGTH],

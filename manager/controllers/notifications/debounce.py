@@ -56,11 +56,11 @@ def debounce_alerts(
     """
     after = receiver.spec.after / SECOND
     active = {key: alert for key, alert in alerts.items() if _is_subscribed(receiver.spec, alert)}
-    expired = debouncer.observe(active, receiver.faults, now, after)
-    stored = dict(receiver.faults)
+    expired = debouncer.observe(active, receiver.alerts, now, after)
+    stored = dict(receiver.alerts)
     for key in expired & stored.keys():
-        if not stored[key].end and (text := resolution(stored[key])):
-            stored[key] = replace(stored[key], end=text)
+        if not stored[key].resolution and (text := resolution(stored[key])):
+            stored[key] = replace(stored[key], resolution=text)
     for key, alert in active.items():
         age = debouncer.age(key, now)
         if (
@@ -77,26 +77,26 @@ def _is_subscribed(spec: ReceiverSpec, alert: Alert) -> bool:
 
 
 def _is_new_or_escalated(previous: Alert | None, alert: Alert) -> bool:
-    return previous is None or (not previous.end and LEVELS.index(alert.level) < LEVELS.index(previous.level))
+    return previous is None or (not previous.resolution and LEVELS.index(alert.level) < LEVELS.index(previous.level))
 
 
 def pending_alerts(receiver: Receiver) -> dict[str, Alert]:
     """Return the alerts whose firing or resolution has not been delivered yet."""
-    return {key: alert for key, alert in receiver.faults.items() if not alert.told or alert.end}
+    return {key: alert for key, alert in receiver.alerts.items() if not alert.notified or alert.resolution}
 
 
-def mark_delivered(receiver: Receiver, said: Mapping[str, Alert]) -> Receiver:
+def mark_delivered(receiver: Receiver, delivered: Mapping[str, Alert]) -> Receiver:
     """Record a delivery. Alerts that resolved or escalated in the meantime remain pending."""
-    stored = dict(receiver.faults)
-    for key, alert in said.items():
+    stored = dict(receiver.alerts)
+    for key, alert in delivered.items():
         current = stored.get(key)
-        if current == alert and alert.end:
+        if current == alert and alert.resolution:
             del stored[key]
         elif current is not None and current.level == alert.level:
-            stored[key] = replace(current, told=True)
-    return replace(receiver, faults=stored, trouble="", failing_since=EPOCH)
+            stored[key] = replace(current, notified=True)
+    return replace(receiver, alerts=stored, error="", failing_since=EPOCH)
 
 
-def mark_delivery_failed(receiver: Receiver, trouble: str, at: datetime) -> Receiver:
-    since = receiver.failing_since if receiver.trouble else at
-    return replace(receiver, trouble=trouble, failing_since=since)
+def mark_delivery_failed(receiver: Receiver, error: str, at: datetime) -> Receiver:
+    since = receiver.failing_since if receiver.error else at
+    return replace(receiver, error=error, failing_since=since)

@@ -121,7 +121,7 @@ def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
 
 
 def _receiver_json(receiver: Receiver) -> serializers.Json:
-    fields = serializers.to_json(replace(receiver, sealed=b"", faults={}))
-    alerts = [alert for alert in receiver.faults.values() if not alert.end]
-    status = {"Server": receiver.server, "Trouble": receiver.trouble, "Faults": msgspec.to_builtins(alerts)}
+    fields = serializers.to_json(replace(receiver, sealed=b"", alerts={}))
+    alerts = [alert for alert in receiver.alerts.values() if not alert.resolution]
+    status = {"Server": receiver.server, "Trouble": receiver.error, "Faults": msgspec.to_builtins(alerts)}
     return fields | status | ({"FailingSince": receiver.failing_since} if receiver.failing_since != EPOCH else {})

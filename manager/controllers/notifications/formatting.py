@@ -63,14 +63,16 @@ def build_notification(
     receiver: str, alerts: Mapping[str, Alert], cluster: str, node: str, at: datetime
 ) -> Notification:
     """Build the notification for the new and resolved alerts in `alerts`. `receiver` is the receiver's ID."""
-    firing = [alert for alert in alerts.values() if not alert.told]
-    resolved = [alert for alert in alerts.values() if alert.end]
+    firing = [alert for alert in alerts.values() if not alert.notified]
+    resolved = [alert for alert in alerts.values() if alert.resolution]
     lines = [*_firing_lines(firing), *_resolved_lines(resolved)]
     count = len({alert.key for alert in (*firing, *resolved)}) - 1
     suffix = f" (and {count} more)" if count else ""
-    first = firing[0].text if firing else resolved[0].end
+    first = firing[0].text if firing else resolved[0].resolution
     return Notification(
-        id=_notification_id(receiver, *((alert.key, alert.since, alert.level, alert.end) for alert in alerts.values())),
+        id=_notification_id(
+            receiver, *((alert.key, alert.since, alert.level, alert.resolution) for alert in alerts.values())
+        ),
         type="fault" if firing else "healed",
         cluster=cluster,
         node=node,
@@ -97,7 +99,7 @@ def _firing_lines(alerts: Sequence[Alert]) -> Iterator[str]:
 
 def _resolved_lines(alerts: Sequence[Alert]) -> Iterator[str]:
     for alert in alerts[:MAX_LISTED_ALERTS]:
-        yield _single_line(alert.end)
+        yield _single_line(alert.resolution)
     if len(alerts) > MAX_LISTED_ALERTS:
         yield f"and {len(alerts) - MAX_LISTED_ALERTS} more resolved"
 

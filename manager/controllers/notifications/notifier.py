@@ -105,9 +105,9 @@ class Notifier:
             stored = debounce_alerts(
                 receiver, alerts, debouncer, lambda alert: resolution_message(view, alert, reporting), view.now, now
             )
-            if stored != receiver.faults:
+            if stored != receiver.alerts:
                 with suppress(ShoalError):  # retried on the next poll
-                    await self._store.commit([Put(replace(receiver, faults=stored))], leading=True)
+                    await self._store.commit([Put(replace(receiver, alerts=stored))], leading=True)
 
     def _is_due(self, receiver: Receiver) -> bool:
         return bool(pending_alerts(receiver)) and self._clock() >= self._next_send_time.get(receiver.id, 0.0)
@@ -128,7 +128,7 @@ class Notifier:
             backoff_delay(failures - 1, MIN_RETRY_DELAY, MAX_RETRY_DELAY) if failure else receiver.spec.after / SECOND
         )
         self._next_send_time[receiver.id] = self._clock() + delay
-        if failure and failure != receiver.trouble:
+        if failure and failure != receiver.error:
             log.warning("failed to deliver notification", receiver=receiver.spec.name, reason=failure)
         await self._update_receiver(
             receiver.id,

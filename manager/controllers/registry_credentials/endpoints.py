@@ -14,7 +14,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import object_id
-from common.model import EPOCH, RegistryAccount, RegistryAccountSpec
+from common.model import EPOCH, ClusterCredentials, ClusterCredentialsSpec
 from common.model.base import Spec
 from common.model.feature_gates import REGISTRY_CREDENTIALS
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
@@ -63,7 +63,7 @@ class RegistryCredentialsApi(Endpoints):
         ]
 
     async def list(self, _: web.Request) -> web.Response:
-        accounts = sorted(self._context.view.all(RegistryAccount), key=lambda account: account.spec.name)
+        accounts = sorted(self._context.view.all(ClusterCredentials), key=lambda account: account.spec.name)
         return http.json_response([_credentials_json(account) for account in accounts])
 
     async def create(self, request: web.Request) -> web.Response:
@@ -75,13 +75,13 @@ class RegistryCredentialsApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], str]:
             existing = find_registry_credentials(view, spec.name)
-            if existing is None and view.count(RegistryAccount) >= MAX_REGISTRIES:
+            if existing is None and view.count(ClusterCredentials) >= MAX_REGISTRIES:
                 raise Conflict(
                     f"the limit of {MAX_REGISTRIES} registries with stored credentials has been reached: remove one first"
                 )
             check_managers_support(view, REGISTRY_CREDENTIALS, "registry credentials")
             account = replace(
-                existing or RegistryAccount(id=new_id, spec=spec), spec=spec, trouble="", failing_since=EPOCH
+                existing or ClusterCredentials(id=new_id, spec=spec), spec=spec, error="", failing_since=EPOCH
             )
             return [Put(replace(account, sealed=seal_registry_login(vault, account.id, login)))], account.id
 
@@ -113,11 +113,11 @@ class RegistryCredentialsApi(Endpoints):
     async def get_auth_headers(self, _: web.Request) -> web.Response:
         """Return the auth headers that the caller's services are allowed to use, so that the local daemon can resolve image digests."""
         confined = caller.current().role == DEPLOY
-        allowed = [a for a in self._context.store.view().all(RegistryAccount) if a.spec.shared or not confined]
+        allowed = [a for a in self._context.store.view().all(ClusterCredentials) if a.spec.shared or not confined]
         return http.json_response(auth_headers_by_registry(self._context.vault.unseal, allowed))
 
 
-def _spec_from_request(request: RegistryLoginRequest) -> RegistryAccountSpec:
+def _spec_from_request(request: RegistryLoginRequest) -> ClusterCredentialsSpec:
     """Validate the request and return its spec. Raises InvalidArgument."""
     name = registry_domain(request.registry)
     with suppress(InvalidArgument):
@@ -133,7 +133,7 @@ def _spec_from_request(request: RegistryLoginRequest) -> RegistryAccountSpec:
         raise InvalidArgument("environment variables require a credential helper")
     variables = sorted(_parse_env(request.env))
     helper = credential_helper.validate_helper_name(request.helper) if request.helper else ""
-    return RegistryAccountSpec(
+    return ClusterCredentialsSpec(
         name=name, username=request.username, helper=helper, variables=variables, shared=request.shared
     )
 
@@ -145,6 +145,6 @@ def _parse_env(env: Sequence[str]) -> dict[str, str]:
     return {name: value for name, _, value in pairs}
 
 
-def _credentials_json(account: RegistryAccount) -> serializers.Json:
+def _credentials_json(account: ClusterCredentials) -> serializers.Json:
     fields = serializers.to_json(replace(account, sealed=b""))
-    return fields | {"Trouble": account.trouble}
+    return fields | {"Trouble": account.error}

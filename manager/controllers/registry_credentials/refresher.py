@@ -13,7 +13,7 @@ import structlog
 from msgspec.structs import replace
 
 from common.errors import ShoalError, Unavailable
-from common.model import EPOCH, Node, RegistryAccount
+from common.model import EPOCH, ClusterCredentials, Node
 from manager.api.context import Context
 from manager.controllers.registry_credentials import credential_helper
 from manager.state.cluster_credentials import RegistryLogin, seal_registry_login, unseal_registry_login
@@ -51,23 +51,23 @@ class CredentialRefresher:
             await self._wait_for_credentials()
             await self._store.wait_for_leadership(True)
             self._next_refresh.clear()
-            while self._store.is_leader() and self._store.view().count(RegistryAccount):
+            while self._store.is_leader() and self._store.view().count(ClusterCredentials):
                 await asyncio.gather(*map(self.refresh, self.due_credentials()))
                 await asyncio.sleep(POLL_INTERVAL)
 
     async def _wait_for_credentials(self) -> None:
         events = self._store.watch()
-        while not self._store.view().count(RegistryAccount):
+        while not self._store.view().count(ClusterCredentials):
             await anext(events)
 
-    def due_credentials(self) -> Iterable[RegistryAccount]:
+    def due_credentials(self) -> Iterable[ClusterCredentials]:
         return [
             account
-            for account in self._store.view().all(RegistryAccount)
+            for account in self._store.view().all(ClusterCredentials)
             if self._clock() >= self._next_refresh.get(account.id, 0.0)
         ]
 
-    async def refresh(self, account: RegistryAccount) -> None:
+    async def refresh(self, account: ClusterCredentials) -> None:
         self._next_refresh[account.id] = self._clock() + (
             HELPER_REFRESH_INTERVAL if account.spec.helper else PASSWORD_CHECK_INTERVAL
         )
@@ -80,7 +80,7 @@ class CredentialRefresher:
         except ShoalError as error:
             log.warning("failed to refresh registry credentials", registry=account.spec.name, reason=error.message)
 
-    async def _fetch_and_verify(self, account: RegistryAccount, login: RegistryLogin) -> tuple[RegistryLogin, str]:
+    async def _fetch_and_verify(self, account: ClusterCredentials, login: RegistryLogin) -> tuple[RegistryLogin, str]:
         """Return the refreshed login and its error, if any. An unreachable registry leaves the previous error unchanged."""
         try:
             if account.spec.helper:
@@ -88,17 +88,17 @@ class CredentialRefresher:
                 login = replace(login, header=header)
             await self._log_in(login.header)
         except Unavailable:
-            return login, account.trouble
+            return login, account.error
         except ShoalError as error:
             node = self._store.view().get(Node, self._context.node_id)
             return login, f"{error.message} (node {node_name(node) if node else self._context.node_id})"
         return login, ""
 
     def _record_result(
-        self, view: View, original: RegistryAccount, login: RegistryLogin, error: str
+        self, view: View, original: ClusterCredentials, login: RegistryLogin, error: str
     ) -> Sequence[Change]:
         """Return the change that records a refresh result, unless the credentials were replaced in the meantime."""
-        current, vault = view.get(RegistryAccount, original.id), self._context.vault
+        current, vault = view.get(ClusterCredentials, original.id), self._context.vault
         if current is None or current.sealed != original.sealed:
             return ()
         updated = (
@@ -106,7 +106,7 @@ class CredentialRefresher:
             if unseal_registry_login(vault.unseal, current) == login
             else replace(current, sealed=seal_registry_login(vault, current.id, login))
         )
-        if error != current.trouble:
-            since = (current.failing_since if current.trouble else view.now) if error else EPOCH
-            updated = replace(updated, trouble=error, failing_since=since)
+        if error != current.error:
+            since = (current.failing_since if current.error else view.now) if error else EPOCH
+            updated = replace(updated, error=error, failing_since=since)
         return [Put(updated)] if updated != current else ()

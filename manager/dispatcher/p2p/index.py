@@ -36,27 +36,27 @@ class SourceChoice(msgspec.Struct, frozen=True):
 class _ChainLink:
     """A downloading node's position in a chain, which is a doubly linked list."""
 
-    __slots__ = ("after", "before", "node", "number", "parent", "public", "seen")
+    __slots__ = ("last_seen", "next", "node", "parent", "position", "previous", "public")
 
-    def __init__(self, node: str, number: int, before: _ChainLink | None) -> None:
+    def __init__(self, node: str, position: int, previous: _ChainLink | None) -> None:
         self.node = node
-        self.number = number
-        self.before = before
-        self.after: _ChainLink | None = None
+        self.position = position
+        self.previous = previous
+        self.next: _ChainLink | None = None
         self.parent = ""
         self.public = False
-        self.seen = 0.0
+        self.last_seen = 0.0
 
 
 class _BlobEntry:
     """Tracks one blob. `holders` have all of it (node ID → whether it is public), and `receivers` are downloading it."""
 
-    __slots__ = ("children", "count", "holders", "last", "numbers", "receivers")
+    __slots__ = ("by_position", "children", "count", "holders", "last", "receivers")
 
     def __init__(self) -> None:
         self.holders: dict[str, bool] = {}
         self.receivers: dict[str, _ChainLink] = {}
-        self.numbers: dict[int, _ChainLink] = {}
+        self.by_position: dict[int, _ChainLink] = {}
         self.last: _ChainLink | None = None
         self.count = 0
         self.children: Counter[str] = Counter()
@@ -68,8 +68,8 @@ class _BlobEntry:
     def add_receiver(self, node: str) -> _ChainLink:
         receiver = _ChainLink(node, self.count, self.last)
         if self.last is not None:
-            self.last.after = receiver
-        self.last = self.receivers[node] = self.numbers[self.count] = receiver
+            self.last.next = receiver
+        self.last = self.receivers[node] = self.by_position[self.count] = receiver
         self.count += 1
         return receiver
 
@@ -77,14 +77,14 @@ class _BlobEntry:
         receiver = self.receivers.pop(node, None)
         if receiver is None:
             return
-        del self.numbers[receiver.number]
+        del self.by_position[receiver.position]
         self.detach_from_parent(receiver)
-        if receiver.before is not None:
-            receiver.before.after = receiver.after
-        if receiver.after is not None:
-            receiver.after.before = receiver.before
+        if receiver.previous is not None:
+            receiver.previous.next = receiver.next
+        if receiver.next is not None:
+            receiver.next.previous = receiver.previous
         else:
-            self.last = receiver.before
+            self.last = receiver.previous
         if not self.receivers:
             self.count = 0
 
@@ -162,7 +162,7 @@ class BlobIndex:
                 receiver = self._touch(digest).add_receiver(node)
                 receiver.public = public
             if receiver is not None:
-                receiver.seen = now
+                receiver.last_seen = now
 
     def choose_source(
         self,
@@ -195,7 +195,7 @@ class BlobIndex:
         parent = self._choose_parent(blob, receiver, node, now, proved, avoid)
         if joins and (parent or upstream):
             receiver = receiver or blob.add_receiver(node)
-            receiver.seen, receiver.public = now, public
+            receiver.last_seen, receiver.public = now, public
             if parent:
                 blob.set_parent(receiver, parent)
         self._drop_if_empty(digest, blob)
@@ -219,23 +219,23 @@ class BlobIndex:
 
     def _parent_candidates(self, blob: _BlobEntry, receiver: _ChainLink | None, now: float) -> Iterator[_ChainLink]:
         """Yield the downloaders that could be the node's parent, best first. Stale and dead ones are removed from the chain."""
-        number = receiver.number if receiver else blob.count
+        number = receiver.position if receiver else blob.count
         if (
             number
             and number % SEGMENT_LENGTH == 0
-            and (branch := blob.numbers.get(number // SEGMENT_LENGTH - 1)) is not None
+            and (branch := blob.by_position.get(number // SEGMENT_LENGTH - 1)) is not None
         ):
             yield branch
-        other = receiver.before if receiver else blob.last
+        other = receiver.previous if receiver else blob.last
         for _ in range(MAX_CHAIN_SCAN):
             if other is None:
                 return
-            before = other.before
-            if now - other.seen > DOWNLOAD_REPORT_TIMEOUT or not self._is_alive(other.node):
+            before = other.previous
+            if now - other.last_seen > DOWNLOAD_REPORT_TIMEOUT or not self._is_alive(other.node):
                 blob.remove_receiver(other.node)
             else:
                 yield other
-            other = before
+            other = previous
 
     def _touch(self, digest: bytes) -> _BlobEntry:
         """Return the blob's entry, creating it if necessary, and mark it as most recently used."""

@@ -1,7 +1,7 @@
 """Serves the blob index. Only the leader keeps it, so that each blob has one download chain per cluster.
 
 Workers send reports and source requests over their sessions, and followers forward both to the leader. The index is not in the
-store, so after an election all workers report their blobs again (wire.Recount). Requests wait for these reports, so that the
+store, so after an election all workers report their blobs again (wire.BlobInventoryRequest). Requests wait for these reports, so that the
 nodes do not all fall back to the upstream registry together. They do fall back if no leader is reachable for LEADER_WAIT_TIMEOUT.
 """
 
@@ -41,12 +41,12 @@ T = TypeVar("T")
 class ForwardedReports(msgspec.Struct, frozen=True):
     """Holds the (node ID, report) pairs that are forwarded to the leader, in order of arrival."""
 
-    messages: list[tuple[str, wire.Holds]]
+    messages: list[tuple[str, wire.BlobInventory]]
 
 
 class ForwardedSourceRequest(msgspec.Struct, frozen=True):
     node_id: str
-    question: wire.BlobSourceRequest
+    source_request: wire.BlobSourceRequest = msgspec.field(name="question")
 
 
 class BlobTracker:
@@ -66,7 +66,7 @@ class BlobTracker:
         self._request_inventories = recount
         self._clock = clock
         self._index = BlobIndex(lambda node_id: bool(self._peer_address(node_id)))
-        self._pending_reports: list[tuple[str, wire.Holds]] = []
+        self._pending_reports: list[tuple[str, wire.BlobInventory]] = []
         self._has_pending = asyncio.Event()
         self._synced_leader: str | None = None  # the leader that has the reports of this manager's workers
         self._leader_seen_at = clock()  # when a leader was last known
@@ -84,7 +84,7 @@ class BlobTracker:
         key = self._cluster_key()
         return grants.derive_grant_key(key, node_id, salt) if key else b""
 
-    def handle_report(self, node_id: str, message: wire.Holds) -> None:
+    def handle_report(self, node_id: str, message: wire.BlobInventory) -> None:
         """Apply a worker's blob report, or queue it for the leader."""
         if self._check_leadership():
             self._apply_report(node_id, message)
@@ -161,7 +161,7 @@ class BlobTracker:
                 if not self._check_leadership():
                     self._synced_leader = None  # forces full reports, which replace the lost ones
 
-    def _apply_report(self, node_id: str, message: wire.Holds) -> None:
+    def _apply_report(self, node_id: str, message: wire.BlobInventory) -> None:
         for digest in message.lost:
             self._index.remove_holder(node_id, digest)
         for public, digests in ((True, message.public), (False, message.private)):
@@ -171,7 +171,7 @@ class BlobTracker:
 
     async def _choose_source(self, forwarded: ForwardedSourceRequest) -> wire.BlobSourceReply:
         """Choose a source. A new leader first waits for reports about an unknown blob, and raises Unavailable if it is deposed."""
-        request = forwarded.question
+        request = forwarded.source_request
         while self._clock() < self._warmup_deadline and request.digest not in self._index:
             await asyncio.sleep(LEADER_POLL_INTERVAL)
             if not self._check_leadership():
@@ -180,7 +180,7 @@ class BlobTracker:
             forwarded.node_id,
             request.digest,
             self._clock(),
-            proved=request.proved,
+            proved=request.authorized,
             public=request.public,
             avoid=request.avoid,
             upstream=request.upstream,
@@ -194,19 +194,19 @@ class BlobTracker:
         if not choice.node:
             return wire.BlobSourceReply(id=request.id, upstream=choice.upstream)
         key = self.grant_key(choice.node)
-        grant = grants.issue_grant(key, requester, request.digest, proved=request.proved, now=time.time())
+        grant = grants.issue_grant(key, requester, request.digest, allow_private=request.authorized, now=time.time())
         return wire.BlobSourceReply(
             id=request.id, node_id=choice.node, address=self._peer_address(choice.node), grant=grant
         )
 
     def grant_source(self, node_id: str, requester: str, digest: str) -> wire.BlobSourceReply:
         """Return a reply that lets `requester` fetch a blob from a known holder. The address is empty if that node is unavailable."""
-        request = wire.BlobSourceRequest(id="", digest=bytes.fromhex(digest.removeprefix("sha256:")), proved=True)
+        request = wire.BlobSourceRequest(id="", digest=bytes.fromhex(digest.removeprefix("sha256:")), authorized=True)
         return self._build_reply(SourceChoice(node=node_id), requester, request)
 
     def _peer_address(self, node_id: str) -> str:
         node = self._store.view().get(Node, node_id)
-        return node.description.peers if node is not None and node.status.state == "ready" else ""
+        return node.description.peer_address if node is not None and node.status.state == "ready" else ""
 
     # -- requests from other managers
 

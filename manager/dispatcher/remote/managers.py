@@ -50,8 +50,8 @@ class LeaderHeartbeatAck(msgspec.Struct, frozen=True):
     """
 
     term: int
-    heard: float
-    led: float
+    received_at: float = msgspec.field(name="heard")
+    confirmed_at: float = msgspec.field(name="led")
     revision: int
 
 

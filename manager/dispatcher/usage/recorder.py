@@ -35,7 +35,7 @@ class UsageRecorder:
     """Buffers usage reports, which `run` periodically writes to a directory. Without one, nothing is persisted."""
 
     def __init__(self, folder: Path | None = None, clock: Callable[[], float] = time.time) -> None:
-        self._folder = folder
+        self._directory = folder
         self._clock = clock
         self._unwritten: dict[int, UsagePoint] = {}  # by `at`
         self._reporters: dict[int, set[str]] = {}  # node IDs by `at`
@@ -89,10 +89,10 @@ class UsageRecorder:
         return points
 
     def _write(self, points: Iterable[UsagePoint]) -> None:
-        if self._folder is None:
+        if self._directory is None:
             return
         try:
-            self._folder.mkdir(mode=0o700, exist_ok=True)
+            self._directory.mkdir(mode=0o700, exist_ok=True)
             for point in points:
                 file = self._day_file(point.at // DAY)
                 if not file.exists():
@@ -112,13 +112,13 @@ class UsageRecorder:
                 write_file(self._day_file(day), b"".join(msgspec.json.encode(point) + b"\n" for point in hours))
 
     def _stored_days(self) -> list[int]:
-        if self._folder is None or not self._folder.is_dir():
+        if self._directory is None or not self._directory.is_dir():
             return []
-        return sorted(int(file.name) for file in self._folder.iterdir() if file.name.isdigit())
+        return sorted(int(file.name) for file in self._directory.iterdir() if file.name.isdigit())
 
     def _day_file(self, day: int) -> Path:
-        assert self._folder is not None
-        return self._folder / str(day)
+        assert self._directory is not None
+        return self._directory / str(day)
 
 
 def _read_points(file: Path, since: int = 0) -> Iterator[UsagePoint]:

@@ -74,10 +74,10 @@ def _restore_changes(view: View, vault: Vault, node_id: str, address: str) -> It
     for node in view.all(Node):
         if node.id != node_id and removal.effective_role(node) == "manager":
             spec = replace(node.spec, role="worker")
-            yield Put(replace(node, spec=spec, manager_status=None, manages=False, demoted_at=view.now))
+            yield Put(replace(node, spec=spec, manager_status=None, was_manager=False, demoted_at=view.now))
     local = view.get(Node, node_id) or new_manager_node(node_id)
     status = ManagerStatus(leader=True, reachability="reachable", addr=address)
-    yield Put(replace(local, spec=replace(local.spec, role="manager"), manages=True, manager_status=status))
+    yield Put(replace(local, spec=replace(local.spec, role="manager"), was_manager=True, manager_status=status))
 
 
 def _require_cluster(view: View) -> Cluster:

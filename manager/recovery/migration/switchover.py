@@ -54,7 +54,7 @@ async def serve_across_migrations(
 
 
 async def poll_store_location(
-    settings: Settings, managers: Callable[[], Iterable[str]], context: ssl.SSLContext, lost: Callable[[], bool]
+    settings: Settings, managers: Callable[[], Iterable[str]], context: ssl.SSLContext, is_orphaned: Callable[[], bool]
 ) -> None:
     """Poll the other managers (host:port) for the store's location while `is_orphaned()`. Raises StoreRedirect if it has changed.
     A manager is orphaned if it missed a migration, which leaves its Raft log without a leader, or if its settings name the wrong
@@ -63,7 +63,7 @@ async def poll_store_location(
     current = current_store_location(settings)
     while True:
         await asyncio.sleep(POLL_INTERVAL)
-        for address in managers() if lost() else ():
+        for address in managers() if is_orphaned() else ():
             location = await _fetch_location(address, context)
             if location is not None and location.number >= current.number and location != current:
                 raise StoreRedirect(location)

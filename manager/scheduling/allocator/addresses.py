@@ -39,14 +39,14 @@ class AddressPool:
         self.subnet: Subnet = ip_network(pool.subnet)
         self.range: Subnet = ip_network(pool.ip_range) if pool.ip_range else self.subnet
         self._low, self._high = int(self.range.network_address), int(self.range.broadcast_address)
-        self.taken = {int(self.subnet.network_address), address_to_int(pool.gateway)}
-        self.taken.update(map(address_to_int, pool.auxiliary_addresses.values()))
+        self.allocated = {int(self.subnet.network_address), address_to_int(pool.gateway)}
+        self.allocated.update(map(address_to_int, pool.auxiliary_addresses.values()))
         if self.subnet.version == 4:
-            self.taken.add(int(self.subnet.broadcast_address))
+            self.allocated.add(int(self.subnet.broadcast_address))
         self._cursor = self._low
 
     def reserve(self, address: int) -> None:
-        self.taken.add(address)
+        self.allocated.add(address)
 
     def resume_after(self, address: int) -> None:
         if self._low <= address < self._high:
@@ -58,9 +58,9 @@ class AddressPool:
 
     def allocate_exact(self, address: int) -> str | None:
         """Allocate the given address, which may be outside the pool's range. Return None if it is in use."""
-        if address in self.taken:
+        if address in self.allocated:
             return None
-        self.taken.add(address)
+        self.allocated.add(address)
         return f"{_format_address(address, self.subnet.version)}/{self.subnet.prefixlen}"
 
     def allocate_paired(self, address: int) -> str | None:
@@ -73,8 +73,8 @@ class AddressPool:
     def allocate(self) -> str | None:
         """Allocate the next free address. Return None if the pool is exhausted."""
         for candidate in chain(range(self._cursor, self._high + 1), range(self._low, self._cursor)):
-            if candidate not in self.taken:
-                self.taken.add(candidate)
+            if candidate not in self.allocated:
+                self.allocated.add(candidate)
                 self._cursor = candidate + 1 if candidate < self._high else self._low
                 return f"{_format_address(candidate, self.subnet.version)}/{self.subnet.prefixlen}"
         return None
@@ -83,10 +83,10 @@ class AddressPool:
 class AddressAllocator:
     """Allocates addresses on one network. The addresses of the attached container with ID `exclude` count as free."""
 
-    def __init__(self, view: View, network: Network, *, but: str = "") -> None:
+    def __init__(self, view: View, network: Network, *, exclude: str = "") -> None:
         self.network = network
         self._pools = [AddressPool(pool) for pool in network.ipam.config if pool.subnet]
-        for address in _used_addresses(view, network.id, but):
+        for address in _used_addresses(view, network.id, exclude):
             for pool in self._pools:
                 pool.reserve(address)
         newest = max(view.find(Task, "network", network.id), key=lambda task: task.created_at, default=None)
@@ -161,7 +161,7 @@ def _used_addresses(view: View, network_id: str, exclude: str) -> Iterator[int]:
         if not task.status.state.terminal:
             yield from map(address_to_int, _task_addresses(task, network_id))
     for node in view.find(Node, "network", network_id):
-        for guest in node.guests:
+        for guest in node.attached_containers:
             if guest.network_id == network_id and guest.container_id != exclude:
                 yield from map(address_to_int, guest.addresses)
         for attachment in node.attachments:

@@ -94,7 +94,7 @@ def _node_local_subnets(view: View) -> Iterator[Subnet]:
     return (
         ip_network(subnet)
         for node in view.all(Node)
-        for subnet in (*node.description.subnets, *node.description.own_subnets)
+        for subnet in (*node.description.subnets, *node.description.local_network_subnets)
     )
 
 

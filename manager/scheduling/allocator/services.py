@@ -85,10 +85,10 @@ def is_endpoint_allocated(view: View, service: Service) -> bool:
     return service.endpoint.spec == _endpoint_spec(service) and actual == desired
 
 
-def all_published_ports(view: View, but: str) -> Iterable[tuple[Service, PortConfig]]:
+def all_published_ports(view: View, exclude: str) -> Iterable[tuple[Service, PortConfig]]:
     """Yield the published ports of all services except the one with ID `exclude`."""
     for service in view.all(Service):
-        if service.id != but:
+        if service.id != exclude:
             yield from ((service, port) for port in ports_of_service(service))
 
 

@@ -37,7 +37,7 @@ class TaskMove(NamedTuple):
 
 
 def plan_moves(
-    view: View, loads: Iterable[NodeLoad], limit: int, exclude: Collection[str] = (), *, at_once: bool = False
+    view: View, loads: Iterable[NodeLoad], limit: int, exclude: Collection[str] = (), *, concurrent: bool = False
 ) -> list[TaskMove]:
     """Return up to `limit` moves.
     `loads` covers all nodes, and `exclude` lists the IDs of services to skip. With `concurrent`, each service is limited to its update
@@ -51,14 +51,14 @@ def plan_moves(
         while True:
             before = len(moves)
             for service in movable:
-                parallelism = _update_parallelism(service) if at_once else 0
+                parallelism = _update_parallelism(service) if concurrent else 0
                 moved = {move.task.id for move in moves}
                 moves += islice(
                     _plan_service_moves(view, service, simulation, moved, even_totals), parallelism or limit
                 )
                 if len(moves) >= limit:
                     return moves[:limit]
-            if at_once and moves:
+            if concurrent and moves:
                 return moves
             if len(moves) == before:
                 break
@@ -74,7 +74,7 @@ def unmovable_reason(service: Service) -> str:
         return "the service is stopped"
     if service.spec.one_by_one:
         return "replicas start one by one"
-    if awaits_dependencies(service) or service.trial or (status is not None and status.completed_at is None):
+    if awaits_dependencies(service) or service.canary_state or (status is not None and status.completed_at is None):
         return "an update has not completed"
     is_singleton = (desired_replicas(service.spec.mode) or 0) < 2 and update.order != "start-first"
     return _node_affinity_reason(service.spec) or (

@@ -141,7 +141,7 @@ class FeatureFilter:
         self._missing: set[str] = set()
 
     def check(self, load: NodeLoad) -> bool:
-        missing = self._needed.difference(load.node.description.task_fields)
+        missing = self._needed.difference(load.node.description.features)
         self._missing |= missing
         return not missing
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 
-from common.model import EPOCH, Node, VolumeHome, VolumeState
+from common.model import EPOCH, Node, VolumePlacement, VolumeState
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_allows
@@ -25,36 +25,36 @@ def can_host_volumes(node: Node | None) -> bool:
     return (
         node is not None
         and (node.status.state, node.spec.availability) == ("ready", "active")
-        and VOLUME_PLACEMENTS in node.description.task_fields
+        and VOLUME_PLACEMENTS in node.description.features
     )
 
 
-def satisfies_constraints(view: View, placement: VolumeHome, node: Node) -> bool:
+def satisfies_constraints(view: View, placement: VolumePlacement, node: Node) -> bool:
     """Return whether the node satisfies the placement constraints of all services that use the volume."""
     return all(
         node_allows(node, service.spec.task_template) for service, _ in pinned_volume_users(view, placement.spec.name)
     )
 
 
-def has_free_space(placement: VolumeHome, node: Node) -> bool:
+def has_free_space(placement: VolumePlacement, node: Node) -> bool:
     """Return whether the node's reported free space fits the volume. Data that the node already has needs no extra space."""
-    stored, free = placement.states.get(node.id, VolumeState()).size, node.description.room
+    stored, free = placement.states.get(node.id, VolumeState()).size, node.description.free_space
     return free is None or (free > 0 and free + stored >= volume_size(placement))
 
 
-def volume_size(placement: VolumeHome) -> int:
+def volume_size(placement: VolumePlacement) -> int:
     """Return the volume's size in bytes, or 0 if it is unknown."""
-    primary_size = placement.states.get(placement.node_id, VolumeState()).size
+    primary_size = placement.states.get(placement.primary, VolumeState()).size
     return primary_size or max((state.size for state in placement.states.values()), default=0)
 
 
-def replica_shortage_reason(view: View, placement: VolumeHome) -> str:
+def replica_shortage_reason(view: View, placement: VolumePlacement) -> str:
     """Return why the volume has fewer replica nodes than requested, or "" if it has enough."""
-    if len(placement.copies) >= placement.spec.copies:
+    if len(placement.replicas) >= placement.spec.copies:
         return ""
     by_reason: dict[str, list[str]] = {}
     for node in sorted(view.all(Node), key=node_name):
-        if node.id != placement.node_id and node.id not in placement.copies:
+        if node.id != placement.primary and node.id not in placement.replicas:
             by_reason.setdefault(_ineligibility_reason(view, placement, node), []).append(node_name(node))
     if not by_reason:
         return "no other node is available for a replica"
@@ -64,7 +64,7 @@ def replica_shortage_reason(view: View, placement: VolumeHome) -> str:
     )
 
 
-def _ineligibility_reason(view: View, placement: VolumeHome, node: Node) -> str:
+def _ineligibility_reason(view: View, placement: VolumePlacement, node: Node) -> str:
     if node.status.state != "ready":
         return "not ready"
     if not can_host_volumes(node):
@@ -78,19 +78,19 @@ def _ineligibility_reason(view: View, placement: VolumeHome, node: Node) -> str:
     )
 
 
-def has_current_replica(placement: VolumeHome, node_id: str) -> bool:
+def has_current_replica(placement: VolumePlacement, node_id: str) -> bool:
     """Return whether the node has a replica from the current epoch, though not necessarily the latest snapshot."""
     state = placement.states.get(node_id)
-    return state is not None and state.taken != EPOCH and state.number == placement.number
+    return state is not None and state.taken_at != EPOCH and state.epoch == placement.epoch
 
 
-def select_replica_nodes(view: View, placement: VolumeHome, preferred: Container[str]) -> list[str]:
+def select_replica_nodes(view: View, placement: VolumePlacement, preferred: Container[str]) -> list[str]:
     """Return the IDs of the nodes that should hold replicas, including the target of a move.
 
     `preferred` holds the IDs of the nodes with replicas of colocated volumes.
     """
-    existing = [id for id in placement.copies if id != placement.node_id and view.get(Node, id) is not None]
-    if not is_node_ready(view, placement.node_id):
+    existing = [id for id in placement.replicas if id != placement.primary and view.get(Node, id) is not None]
+    if not is_node_ready(view, placement.primary):
         return existing  # one of them may have to be promoted
     count = placement.spec.copies
     retained = sorted(
@@ -105,57 +105,61 @@ def select_replica_nodes(view: View, placement: VolumeHome, preferred: Container
     desired = [*retained[:count], *new]
     if len(desired) < count or not all(has_current_replica(placement, id) for id in desired):
         desired += [id for id in existing if has_current_replica(placement, id)]
-    return sorted({*desired, placement.moving} - {""})
+    return sorted({*desired, placement.move_target} - {""})
 
 
-def next_replica_check(view: View, placement: VolumeHome) -> datetime | None:
+def next_replica_check(view: View, placement: VolumePlacement) -> datetime | None:
     """Return when to reconsider the replica nodes because a down node's grace period expires or a disk is full, or None."""
-    nodes = [node for id in placement.copies if (node := view.get(Node, id))]
+    nodes = [node for id in placement.replicas if (node := view.get(Node, id))]
     deadlines = [node.updated_at + DOWN_NODE_GRACE_PERIOD for node in nodes if node.status.state != "ready"]
-    deadlines += [view.now + DOWN_NODE_GRACE_PERIOD for node in nodes if node.description.room == 0]
+    deadlines += [view.now + DOWN_NODE_GRACE_PERIOD for node in nodes if node.description.free_space == 0]
     return min((due for due in deadlines if due > view.now), default=None)
 
 
-def select_next_primary(view: View, group: Sequence[VolumeHome]) -> str:
+def select_next_primary(view: View, group: Sequence[VolumePlacement]) -> str:
     """Return the ID of the best node to move these volumes to, or "" if none fits.
 
     Their current primaries are preferred, largest volume first, followed by nodes that have a replica.
     """
     group = sorted(group, key=volume_size, reverse=True)
-    primaries = (view.get(Node, p.node_id) for p in group)
-    preferred = {id for other in colocated_volumes(view, group[0]) if other is not group[0] for id in other.copies}
+    primaries = (view.get(Node, p.primary) for p in group)
+    preferred = {id for other in colocated_volumes(view, group[0]) if other is not group[0] for id in other.replicas}
     for node in (
         *(node for node in primaries if node and can_host_volumes(node)),
         *_rank_candidates(view, group[0], (), preferred),
     ):
         if all(
-            satisfies_constraints(view, p, node) and (p.node_id == node.id or has_free_space(p, node)) for p in group
+            satisfies_constraints(view, p, node) and (p.primary == node.id or has_free_space(p, node)) for p in group
         ):
             return node.id
     return ""
 
 
-def failover_candidates(view: View, placement: VolumeHome) -> Iterator[Node]:
+def failover_candidates(view: View, placement: VolumePlacement) -> Iterator[Node]:
     """Yield the eligible nodes that have a replica, newest data first."""
-    replicas = {id: state for id, state in placement.states.items() if id != placement.node_id and state.taken != EPOCH}
-    for id in sorted(replicas, key=lambda id: (replicas[id].number, replicas[id].taken, id), reverse=True):
+    replicas = {
+        id: state for id, state in placement.states.items() if id != placement.primary and state.taken_at != EPOCH
+    }
+    for id in sorted(replicas, key=lambda id: (replicas[id].epoch, replicas[id].taken_at, id), reverse=True):
         if (node := view.get(Node, id)) is not None and satisfies_constraints(view, placement, node):
             yield node
 
 
-def _can_keep_replica(view: View, placement: VolumeHome, id: str) -> bool:
+def _can_keep_replica(view: View, placement: VolumePlacement, id: str) -> bool:
     node = view.get(Node, id)
     if (
         node is None
         or node.spec.availability == "drain"
-        or node.description.room == 0
+        or node.description.free_space == 0
         or not satisfies_constraints(view, placement, node)
     ):
         return False
     return node.status.state == "ready" or view.now < node.updated_at + DOWN_NODE_GRACE_PERIOD
 
 
-def _rank_candidates(view: View, placement: VolumeHome, chosen: Iterable[str], preferred: Container[str]) -> list[Node]:
+def _rank_candidates(
+    view: View, placement: VolumePlacement, chosen: Iterable[str], preferred: Container[str]
+) -> list[Node]:
     """Return the eligible nodes for a replica, best first. The criteria are, in order:
 
     1. Has a current replica.
@@ -165,7 +169,7 @@ def _rank_candidates(view: View, placement: VolumeHome, chosen: Iterable[str], p
     5. Has older data, most of which is still valid.
     6. Has the fewest volumes.
     """
-    excluded = {placement.node_id, *chosen}
+    excluded = {placement.primary, *chosen}
     others = (node for node in view.all(Node) if node.id not in excluded and can_host_volumes(node))
     eligible = [
         node for node in others if has_free_space(placement, node) and satisfies_constraints(view, placement, node)
@@ -179,8 +183,8 @@ def _rank_candidates(view: View, placement: VolumeHome, chosen: Iterable[str], p
         shared_labels = sum(
             node_label_value(node, label) == node_label_value(other, label) for label in labels for other in holders
         )
-        volumes = view.size(VolumeHome, "node", node.id)
-        is_new, has_error = state is None or not state.number, bool(state and state.trouble)
+        volumes = view.size(VolumePlacement, "node", node.id)
+        is_new, has_error = state is None or not state.epoch, bool(state and state.error)
         return (
             not has_current_replica(placement, node.id),
             has_error,

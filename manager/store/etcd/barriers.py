@@ -24,7 +24,7 @@ class ReadBarriers:
     def __init__(self, client: EtcdClient, keys: KeyLayout, follower: LogApplier, patience: float) -> None:
         self._client = client
         self._keys = keys
-        self._follower = follower
+        self._applier = follower
         self._timeout = patience
         self._readers: list[asyncio.Future[int]] = []
         self._wake = asyncio.Event()
@@ -64,7 +64,7 @@ class ReadBarriers:
                 log.warning("failed to read changes from etcd", error=error.message)
 
     async def _read_head_revision(self, readers: list[asyncio.Future[int]]) -> None:
-        applied = self._follower.revision
+        applied = self._applier.revision
         try:
             head = await self._client.range(self._keys.head)
         except Unavailable as error:
@@ -82,7 +82,7 @@ class ReadBarriers:
     async def _wait_for_revision(self, revision: int) -> None:
         try:
             async with asyncio.timeout(MAX_WATCH_LAG):
-                await self._follower.wait_for_revision(revision)
+                await self._applier.wait_for_revision(revision)
         except TimeoutError:
-            self._follower.restart_watch()
-            await self._follower.wait_for_revision(revision)
+            self._applier.restart_watch()
+            await self._applier.wait_for_revision(revision)

@@ -150,7 +150,7 @@ class Election:
 
     async def depose(self, leader: Incumbent) -> None:
         """End the given leadership term, but never a later one. Raises Unavailable."""
-        await self._client.txn([compare_created(leader.key, leader.since)], [delete_op(leader.key)])
+        await self._client.txn([compare_created(leader.key, leader.fencing_token)], [delete_op(leader.key)])
 
     async def _run_standby(self) -> None:
         standby = Standby(self, asyncio.get_running_loop().time, probe_address)

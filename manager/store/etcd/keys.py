@@ -32,7 +32,7 @@ class SnapshotPointer(msgspec.Struct, frozen=True, kw_only=True):
     parts: int = 0
     digest: str = ""  # sha256 of the whole snapshot
     origin: str = ""
-    arriving: bool = False
+    seeding: bool = msgspec.field(name="arriving", default=False)
     format: int = 1
 
 

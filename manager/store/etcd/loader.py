@@ -61,7 +61,7 @@ class LogLoader:
             await self._initialize_log()
             response = await self._client.range(self._keys.pointer)
         revision, pointer = response.header.revision, decode_pointer(response.first.value)
-        if pointer.arriving:
+        if pointer.seeding:
             raise Unavailable("cluster state is still migrating to etcd: wait for the migration to finish")
         state = await self._read_snapshot(pointer, revision) if pointer.id and pointer.revision > applied else None
         kvs = await self._client.read_prefix(self._keys.entries, revision)

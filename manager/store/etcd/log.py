@@ -31,13 +31,13 @@ from manager.store.raft.membership import Member
 
 
 class EtcdLogOptions(msgspec.Struct, frozen=True):
-    """Configures the etcd log. `ttl` is the leader's lease and `patience` is the request timeout, both in seconds.
+    """Configures the etcd log. `ttl` is the leader's lease and `request_timeout` is the request timeout, both in seconds.
 
     A snapshot is taken after `snapshot_every` entries or `snapshot_size` bytes of entries.
     """
 
     ttl: int = 4
-    patience: float = 10.0
+    request_timeout: float = 10.0
     snapshot_every: int = 10_000
     snapshot_size: int = 64 << 20
 
@@ -76,11 +76,11 @@ class EtcdLog:
     async def run(self, machine: Machine) -> AsyncIterator[None]:
         keys, options = self._keys, self._options
         # Requests time out before their callers do, because their errors are more specific.
-        async with EtcdClient(self._urls, self._context, options.patience * 0.8) as client:
+        async with EtcdClient(self._urls, self._context, options.request_timeout * 0.8) as client:
             election = Election(client, keys, self._member, self._address, options.ttl)
-            proposer = Proposer(client, keys, election, options.patience)
+            proposer = Proposer(client, keys, election, options.request_timeout)
             applier = LogApplier(client, keys, machine, proposer.on_frame_applied)
-            barriers = ReadBarriers(client, keys, applier, options.patience)
+            barriers = ReadBarriers(client, keys, applier, options.request_timeout)
             compactor = Compactor(client, keys, election, machine, options.snapshot_every, options.snapshot_size)
             await applier.load()
             try:

@@ -19,7 +19,7 @@ from manager.store.etcd.wire import compare_created, compare_modified, delete_op
 async def reserve_prefix(client: EtcdClient, prefix: str, token: str) -> None:
     """Reserve an unused prefix for the migration `token`. Raises Conflict if the prefix is in use."""
     keys = KeyLayout(prefix)
-    pointer = put_op(keys.pointer, msgspec.json.encode(SnapshotPointer(origin=token, arriving=True)))
+    pointer = put_op(keys.pointer, msgspec.json.encode(SnapshotPointer(origin=token, seeding=True)))
     existing = await client.range(keys.all, prefix_end(keys.all), limit=1)
     response = await client.txn([compare_created(keys.pointer, 0)], [pointer]) if not existing.kvs else None
     if response is None or not (response.succeeded or await _read_origin_token(client, keys) == token):
@@ -30,7 +30,7 @@ async def release_prefix(client: EtcdClient, prefix: str, token: str) -> None:
     """Release a reservation that was never filled."""
     keys = KeyLayout(prefix)
     response = await client.range(keys.pointer)
-    if response.kvs and (pointer := decode_pointer(response.first.value)).arriving and pointer.origin == token:
+    if response.kvs and (pointer := decode_pointer(response.first.value)).seeding and pointer.origin == token:
         await client.txn([compare_modified(keys.pointer, response.first.mod_revision)], [delete_op(keys.pointer)])
 
 
@@ -44,7 +44,7 @@ async def seed_etcd_log(client: EtcdClient, prefix: str, token: str, index: int,
     pointer = decode_pointer(response.first.value) if response.kvs else SnapshotPointer()
     if pointer.origin != token:
         raise Conflict(f"etcd prefix {prefix} is not reserved for this migration: check whether its keys were deleted")
-    if not pointer.arriving:
+    if not pointer.seeding:
         return
     written = await write_snapshot(client, keys, state)
     encoded = msgspec.json.encode(replace(written, index=index, origin=token))

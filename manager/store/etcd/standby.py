@@ -25,7 +25,7 @@ class Incumbent(msgspec.Struct, frozen=True):
 
     address: str
     key: bytes
-    since: int
+    fencing_token: int
     others: Sequence[str] = ()
 
 
@@ -56,8 +56,8 @@ class Standby:
             return
         reachable = await self._probe(leader.address)
         if reachable:
-            self._reached_token, self._last_contact = leader.since, self._clock()
-        elif self._reached_token == leader.since and (reachable is False or await self._is_down(leader)):
+            self._reached_token, self._last_contact = leader.fencing_token, self._clock()
+        elif self._reached_token == leader.fencing_token and (reachable is False or await self._is_down(leader)):
             log.warning("leader is unreachable, taking over", address=leader.address)
             await self._election.depose(leader)
 

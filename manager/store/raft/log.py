@@ -39,7 +39,7 @@ class RaftLog:
         options: RaftOptions | None = None,
         transport: Transport | None = None,
     ) -> None:
-        self._folder = folder
+        self._directory = folder
         self._member = member
         self._address = address
         self._joins = joins
@@ -52,7 +52,7 @@ class RaftLog:
 
     @asynccontextmanager
     async def run(self, machine: Machine) -> AsyncIterator[None]:
-        storage = Storage(self._folder, self._keys)
+        storage = Storage(self._directory, self._keys)
         try:
             core = await self._load(storage, machine)
             node = RaftNode(core, storage, machine, self._transport, self._options, (self._address, self._incarnation))

@@ -36,7 +36,7 @@ class RaftOptions(msgspec.Struct, frozen=True):
     """
 
     tick: float = 0.1
-    patience: int = 100
+    timeout_ticks: int = 100
     snapshot_every: int = 10_000
     keep: int = 500
     core: Settings = Settings()
@@ -81,7 +81,7 @@ class RaftNode:
             core,
             self._contacts,
             self._iteration_done,
-            options.patience,
+            options.timeout_ticks,
             self._wake.set,
             self._snapshot_sender.is_sending_to,
             self.barrier,
@@ -93,7 +93,7 @@ class RaftNode:
         """See Log.propose."""
         if leading and not self.is_leader():
             raise not_leader_error()
-        deadline = self._contacts.now + self._options.patience
+        deadline = self._contacts.now + self._options.timeout_ticks
         future = self._proposals.add(data, deadline, self._leader_term if leading else 0)
         self._wake.set()
         return await future
@@ -103,7 +103,7 @@ class RaftNode:
         future = self._barriers.add()
         self._wake.set()
         try:
-            async with asyncio.timeout(self._options.patience * self._options.tick):
+            async with asyncio.timeout(self._options.timeout_ticks * self._options.tick):
                 await future
         except TimeoutError:
             raise Unavailable(NO_LEADER_MESSAGE) from None
@@ -147,13 +147,13 @@ class RaftNode:
         state = self._core.state
         return RaftStats(
             leader=state.leader,
-            leads=state.role is Role.LEADER,
+            is_leader=state.role is Role.LEADER,
             term=state.term,
             commit=state.log.commit,
             applied=self._applied,
             last=state.log.last,
             snapshot=state.log.snapshot.index,
-            waiting=self._proposals.count,
+            pending_proposals=self._proposals.count,
             log_bytes=self._storage.log_bytes,
             snapshot_bytes=self._storage.snapshot_bytes,
         )
@@ -262,7 +262,7 @@ class RaftNode:
         if state.leader != self._leader:
             if self._leader:
                 error = Unavailable("the leader changed; the change may still commit later")
-                self._proposals.fail(error, offered=True)
+                self._proposals.fail(error, submitted_only=True)
                 self._barriers.retry()
             self._leader = state.leader
         # Report leadership only once all earlier commits are applied, so that control loops never start on a stale view.

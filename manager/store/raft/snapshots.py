@@ -35,7 +35,7 @@ class SnapshotFiles:
     """Manages a directory of snapshots. All methods block."""
 
     def __init__(self, folder: Path, keyring: Keyring) -> None:
-        self._folder = folder
+        self._directory = folder
         self._keyring = keyring
         self._key_id = keyring.current_key_id  # of the newest snapshot
         self._rekeyed = False  # the key changed since the last prune
@@ -44,14 +44,14 @@ class SnapshotFiles:
 
     def prepare_directory(self) -> None:
         """Create the directory and remove partial files left by a crash."""
-        self._folder.mkdir(parents=True, exist_ok=True)
-        for temp in self._folder.glob("*.tmp"):
+        self._directory.mkdir(parents=True, exist_ok=True)
+        for temp in self._directory.glob("*.tmp"):
             temp.unlink()
         self._update_total_bytes()
 
     def load(self) -> Snapshot | None:
         """Return the newest snapshot, or None if there is none. Raises ShoalError if it is corrupt."""
-        if not any(self._folder.glob("*.snap")):
+        if not any(self._directory.glob("*.snap")):
             return None
         snapshot, chunks = self.open()
         return msgspec.structs.replace(snapshot, data=b"".join(chunks))
@@ -59,7 +59,7 @@ class SnapshotFiles:
     def open(self) -> tuple[Snapshot, Iterator[bytes]]:
         """Return the newest snapshot's metadata and an iterator over its data. Both steps raise ShoalError if the file is corrupt."""
         while True:
-            path = max(self._folder.glob("*.snap"))
+            path = max(self._directory.glob("*.snap"))
             try:
                 chunks = self._read_chunks(path.open("rb"), path)
             except FileNotFoundError:
@@ -83,11 +83,11 @@ class SnapshotFiles:
 
     def save(self, snapshot: Snapshot) -> None:
         """Write `snapshot` durably. Raises NoSpace."""
-        path = self._folder / f"{snapshot.index:016x}.snap"
+        path = self._directory / f"{snapshot.index:016x}.snap"
         temp = path.with_suffix(".tmp")
         cipher = self._keyring.new_cipher()
         try:
-            with translate_disk_full(self._folder), open(temp, "wb", opener=_open_private) as file:
+            with translate_disk_full(self._directory), open(temp, "wb", opener=_open_private) as file:
                 file.write(_FILE_HEADER.pack(_MAGIC, zlib.crc32(cipher.header)) + cipher.header)
                 for position, payload in enumerate(_payloads(snapshot)):
                     _write_frame(file, cipher.encrypt(position, payload))
@@ -97,7 +97,7 @@ class SnapshotFiles:
             temp.unlink()
             raise
         temp.rename(path)
-        sync_directory(self._folder)
+        sync_directory(self._directory)
         self._rekeyed |= self._key_id != cipher.key_id
         self._key_id = cipher.key_id
         self._update_total_bytes()
@@ -108,7 +108,7 @@ class SnapshotFiles:
 
     def prune(self, index: int) -> None:
         """Delete snapshots older than `index`, except for `retain_count` of them. After a key change, none is retained."""
-        older = sorted(path for path in self._folder.glob("*.snap") if int(path.stem, 16) < index)
+        older = sorted(path for path in self._directory.glob("*.snap") if int(path.stem, 16) < index)
         retained = 0 if self._rekeyed else self.retain_count
         for path in older[: max(len(older) - retained, 0)]:
             path.unlink()
@@ -116,7 +116,7 @@ class SnapshotFiles:
         self._update_total_bytes()
 
     def _update_total_bytes(self) -> None:
-        self.total_bytes = sum(path.stat().st_size for path in self._folder.glob("*.snap"))
+        self.total_bytes = sum(path.stat().st_size for path in self._directory.glob("*.snap"))
 
 
 def _open_private(path: str, flags: int) -> int:

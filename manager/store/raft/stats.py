@@ -9,12 +9,12 @@ class RaftStats(msgspec.Struct, frozen=True):
     """Reports a member's status. `commit`, `applied`, `last` and `snapshot` are log indices, and sizes are bytes on disk."""
 
     leader: str
-    leads: bool
+    is_leader: bool
     term: int
     commit: int
     applied: int
     last: int
     snapshot: int
-    waiting: int
+    pending_proposals: int
     log_bytes: int
     snapshot_bytes: int

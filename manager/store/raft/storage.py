@@ -27,7 +27,7 @@ class Storage:
     def __init__(self, folder: Path, keys: Sequence[bytes] = ()) -> None:
         """The first of `keys` encrypts new files, and the rest decrypt older ones."""
         keyring = Keyring(keys)
-        self._folder = folder
+        self._directory = folder
         self._wal = Wal(folder / "wal", keyring)
         self._snapshots = SnapshotFiles(folder / "snapshots", keyring)
         self._hard_state = HardState()
@@ -40,10 +40,10 @@ class Storage:
         An empty directory gets a new incarnation, and one that predates incarnations returns "".
         """
         self._lock_directory()
-        path = self._folder / "birth"
+        path = self._directory / "birth"
         if path.exists():
             self.incarnation = path.read_text()
-        elif not (self._folder / "snapshots").exists():
+        elif not (self._directory / "snapshots").exists():
             self._create_incarnation()
         return self.incarnation
 
@@ -60,11 +60,11 @@ class Storage:
         entries: list[Entry] = []
         for record in self._wal.read_all():
             self._hard_state = record.hard_state
-            _replay(entries, record, self._folder)
-        if _is_log_superseded(snapshot, entries, self._folder):
+            _replay(entries, record, self._directory)
+        if _is_log_superseded(snapshot, entries, self._directory):
             self._wal.append(Record(self._hard_state, reset=snapshot.index))
             entries = []
-        sync_directory(self._folder)
+        sync_directory(self._directory)
         return PersistedState(self._hard_state, snapshot, [entry for entry in entries if entry.index > snapshot.index])
 
     def force_new_cluster(self, persisted: PersistedState, member: str, address: str) -> PersistedState:
@@ -131,17 +131,17 @@ class Storage:
 
     def _create_incarnation(self) -> None:
         self.incarnation = secrets.token_hex(8)
-        write_file(self._folder / "birth", self.incarnation.encode())
+        write_file(self._directory / "birth", self.incarnation.encode())
 
     def _lock_directory(self) -> None:
-        self._folder.mkdir(parents=True, exist_ok=True)
-        sync_directory(self._folder.parent)
-        self._lock_fd = os.open(self._folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._directory.mkdir(parents=True, exist_ok=True)
+        sync_directory(self._directory.parent)
+        self._lock_fd = os.open(self._directory / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(
-                f"{self._folder} is in use by another manager: stop it, or choose another root directory"
+                f"{self._directory} is in use by another manager: stop it, or choose another root directory"
             ) from None
 
     def _prune(self, index: int) -> None:

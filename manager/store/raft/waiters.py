@@ -94,8 +94,8 @@ class PendingProposals:
             self._fenced.pop(seq, None)
             _fail(future, Unavailable("timed out waiting for a quorum of managers; the change may still commit later"))
 
-    def fail(self, error: ShoalError, *, offered: bool = False) -> None:
-        for seq in [seq for seq in self._pending if not (offered and seq in self._queue)]:
+    def fail(self, error: ShoalError, *, submitted_only: bool = False) -> None:
+        for seq in [seq for seq in self._pending if not (submitted_only and seq in self._queue)]:
             self._queue.pop(seq, None)
             self._fenced.pop(seq, None)
             _fail(self._pending.pop(seq)[2], error)

@@ -59,7 +59,7 @@ class Wal:
     """Manages the WAL segments. Exhaust `read_all` to open the log before the first append. All methods block."""
 
     def __init__(self, folder: Path, keyring: Keyring) -> None:
-        self._folder = folder
+        self._directory = folder
         self._keyring = keyring
         self._fd = -1
         self._size = 0
@@ -90,8 +90,8 @@ class Wal:
 
     def read_all(self) -> Iterator[Record]:
         """Yield every record in order, truncating a torn tail. Raises ShoalError on corruption before the tail."""
-        self._folder.mkdir(parents=True, exist_ok=True)
-        segments = sorted(self._folder.glob("*.wal"))
+        self._directory.mkdir(parents=True, exist_ok=True)
+        segments = sorted(self._directory.glob("*.wal"))
         self._check_contiguous(segments)
         for path in segments:
             self._last_index = 0
@@ -111,7 +111,7 @@ class Wal:
         """Write `record` durably. Raises NoSpace with nothing written. After any other OSError, the log is unusable."""
         data = _pack(record, self._cipher, self._size)
         try:
-            with translate_disk_full(self._folder):
+            with translate_disk_full(self._directory):
                 write_all(self._fd, data)
         except NoSpace:
             os.ftruncate(self._fd, self._size)
@@ -126,14 +126,14 @@ class Wal:
         fd, cipher = _create_segment(path), self._keyring.new_cipher()
         data = cipher.header + _pack(Record(hard_state), cipher, len(cipher.header))
         try:
-            with translate_disk_full(self._folder):
+            with translate_disk_full(self._directory):
                 write_all(fd, data)
                 os.fsync(fd)
         except (OSError, NoSpace):
             os.close(fd)
             path.unlink()
             raise
-        sync_directory(self._folder)
+        sync_directory(self._directory)
         os.close(self._fd)
         self._closed_segments.append(
             Segment(self._path(self._segment_number), self._last_index, self._size, self._cipher.key_id)
@@ -152,13 +152,13 @@ class Wal:
             self._fd = -1
 
     def _path(self, number: int) -> Path:
-        return self._folder / f"{number:016x}.wal"
+        return self._directory / f"{number:016x}.wal"
 
     def _check_contiguous(self, segments: list[Path]) -> None:
         numbers = [int(path.stem, 16) for path in segments]
         if numbers and numbers != list(range(numbers[0], numbers[0] + len(numbers))):
             raise ShoalError(
-                f"a write-ahead log segment is missing from {self._folder}: restore it, or remove this manager and rejoin it"
+                f"a write-ahead log segment is missing from {self._directory}: restore it, or remove this manager and rejoin it"
             )
 
     def _track_last_index(self, record: Record) -> None:
@@ -179,10 +179,10 @@ class Wal:
             self._fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
         else:
             self._segment_number, self._fd, self._size = 1, _create_segment(self._path(1)), 0
-            sync_directory(self._folder)
+            sync_directory(self._directory)
         if self._size == 0:
             self._cipher = self._keyring.new_cipher()
-            with translate_disk_full(self._folder):
+            with translate_disk_full(self._directory):
                 write_all(self._fd, self._cipher.header)
             self._size = len(self._cipher.header)
 

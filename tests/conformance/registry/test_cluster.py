@@ -50,7 +50,7 @@ async def test_push_is_acknowledged_only_after_replication(group: RegistryGroup,
 
 
 async def test_blobs_are_rereplicated_after_node_loss(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
-    await group.nodes["a"].registry.metadata.configure(registry_api.ConfigureRequest(patience=0))
+    await group.nodes["a"].registry.metadata.configure(registry_api.ConfigureRequest(replace_after=0))
     await on["a"].put_image("1", LAYER)
     await group.set_state("a", "down")
     await eventually(lambda: node_has_blob(group, "b") and node_has_blob(group, "c"))

@@ -63,7 +63,7 @@ def load_stack(tmp_path: Path, text: str = SHOP_COMPOSE, **env: str) -> StackCon
 def translate_services(found: StackContext) -> dict[str, Any]:
     """Translate the project as a deploy does before it calls the daemon, and return the service specs."""
     made = project.translate_project(found.stack, found.compose)
-    raise_compose_errors(made.faults, Compose({}, ""))
+    raise_compose_errors(made.errors, Compose({}, ""))
     found.notes.extend(made.notes)
     return made.services
 
@@ -178,7 +178,7 @@ def test_env_files_are_interpolated_for_projects_but_literal_for_stacks(tmp_path
         "env_file: [{path: one.env, format: raw}, one.env, two.env]}}"
     )
     path = str(tmp_path / "compose.yml")
-    found = normalize_project(load_compose([path], {"D": "shell"}, as_project=True))["services"]["a"]
+    found = normalize_project(load_compose([path], {"D": "shell"}, compose_mode=True))["services"]["a"]
     assert found["environment"] == {"A": "a b", "B": "ownshella b", "C": "own", "E": "file", "LAST": None}
     assert found["labels"] == {"A": "a b", "B": "a b", "LAST": "file"}
     (tmp_path / "two.env").write_text("")
@@ -330,10 +330,10 @@ def test_restart_policy_translation_for_stacks_and_projects(
     """Unknown conditions are left for the managers to reject. Docker stacks accept only none, on-failure and any."""
     written = compose(tmp_path, f"services: {{a: {{image: x, {lines}}}}}")
     for as_project, expected in ((False, of_stack), (True, of_project)):
-        written.as_project = as_project
+        written.compose_mode = as_project
         made = project.translate_project("shop", normalize_project(written))
         policy = made.services["a"]["TaskTemplate"].get("RestartPolicy", {}) if made.services else {}
-        assert expected == " ".join(map(str, policy.values())) or expected in made.faults[0].message
+        assert expected == " ".join(map(str, policy.values())) or expected in made.errors[0].message
 
 
 def test_project_creates_missing_bind_mount_sources(tmp_path: Path) -> None:
@@ -341,7 +341,7 @@ def test_project_creates_missing_bind_mount_sources(tmp_path: Path) -> None:
     written = compose(
         tmp_path, f"services: {{a: {{image: x, volumes: {mounts}, '/run/d.sock:/d', 'v:/v']}}}}\nvolumes: {{v: }}"
     )
-    written.as_project = True
+    written.compose_mode = True
     found = project.translate_project("shop", normalize_project(written)).services["a"]["TaskTemplate"][
         "ContainerSpec"
     ]["Mounts"]

@@ -46,12 +46,12 @@ def test_ignore_rules_select_watched_files(tmp_path: Path) -> None:
         "built/site/x": True, ".git/HEAD": False, "sub/.git": False, "x.py~": False, ".x.py.swp": False, "4913": False, ".env": True,
         "Dockerfile": False, "compose.yaml": False, "src/compose.yaml": True, ".dockerignore": False,
     }  # fmt: skip
-    assert {name: rule.files.is_watched(f"{rule.top}/{name}") for name in names if ".git/" not in name} == {
+    assert {name: rule.files.is_watched(f"{rule.root}/{name}") for name in names if ".git/" not in name} == {
         name: counts for name, counts in names.items() if ".git/" not in name
     }
-    assert not rule.files.should_scan(f"{rule.top}/node_modules", folder=True)
-    assert not rule.files.should_scan(f"{rule.top}/.git", folder=True)
-    assert rule.files.should_scan(f"{rule.top}/built", folder=True)
+    assert not rule.files.should_scan(f"{rule.root}/node_modules", is_dir=True)
+    assert not rule.files.should_scan(f"{rule.root}/.git", is_dir=True)
+    assert rule.files.should_scan(f"{rule.root}/built", is_dir=True)
 
 
 def test_secrets_and_compose_files_are_not_synced_unless_named(tmp_path: Path) -> None:
@@ -66,9 +66,9 @@ def test_secrets_and_compose_files_are_not_synced_unless_named(tmp_path: Path) -
     """
     write_files(tmp_path, "test.yaml", text=text)
     rule, named = load_watch_rules(Project("shop", load_compose([str(tmp_path / "test.yaml")], {})))
-    assert named.files.is_watched(named.top), "who names a file means it"
+    assert named.files.is_watched(named.root), "who names a file means it"
     names = ("keys/db", "keys/other", "base.yaml", "test.yaml")
-    assert [name for name in names if rule.files.is_watched(f"{rule.top}/{name}")] == ["keys/other"]
+    assert [name for name in names if rule.files.is_watched(f"{rule.root}/{name}")] == ["keys/other"]
 
 
 def test_dockerfile_specific_ignore_file_takes_precedence(tmp_path: Path) -> None:
@@ -77,9 +77,9 @@ def test_dockerfile_specific_ignore_file_takes_precedence(tmp_path: Path) -> Non
     write_files(tmp_path, "ci/Web.dockerignore", text="other")
     build = "build: {context: ., dockerfile: ci/Web}, develop: {watch: [{action: rebuild, path: src, include: '*.go'}]}"
     [rule] = rules(tmp_path, f"web: {{{build}}}")
-    assert rule.files.is_watched(f"{rule.top}/x.go")
-    assert not rule.files.is_watched(f"{rule.top}/x.py")
-    assert not rule.files.is_watched(f"{rule.top}/sub/x.go"), "as in a .dockerignore, * stays in one folder"
+    assert rule.files.is_watched(f"{rule.root}/x.go")
+    assert not rule.files.is_watched(f"{rule.root}/x.py")
+    assert not rule.files.is_watched(f"{rule.root}/sub/x.go"), "as in a .dockerignore, * stays in one folder"
 
 
 @pytest.mark.parametrize(
@@ -344,4 +344,4 @@ def test_sync_targets_are_selected_by_task_state(states: list[str], found: list[
     ]
     seen = [*find_sync_targets("shop", reversed(tasks))]
     assert [one.state for one in seen] == found
-    assert {one.place for one in seen} <= {TaskLocation("web", "1", "n")}
+    assert {one.location for one in seen} <= {TaskLocation("web", "1", "n")}

@@ -157,20 +157,20 @@ def legacy_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> A
     [
         (
             legacy_manager("1 running running", "2 running running"),
-            ServiceHealth("well", "", wanted=2, ready=2, done=0),
+            ServiceHealth("well", "", desired=2, ready=2, completed=0),
         ),
         (
             legacy_manager("1 running running", "2 complete shutdown"),
-            ServiceHealth("well", "", wanted=2, ready=2, done=1),
+            ServiceHealth("well", "", desired=2, ready=2, completed=1),
         ),
         (
             legacy_manager("1 complete shutdown", "1 ready ready"),
-            ServiceHealth("changing", "", wanted=2, ready=0, done=0),
+            ServiceHealth("changing", "", desired=2, ready=0, completed=0),
         ),
-        (legacy_manager(update="paused"), ServiceHealth("failed", "why", wanted=2, ready=0, done=0)),
+        (legacy_manager(update="paused"), ServiceHealth("failed", "why", desired=2, ready=0, completed=0)),
         (
             legacy_manager("0 complete complete", "1 running complete", mode="ReplicatedJob"),
-            ServiceHealth("changing", "", wanted=2, ready=1, done=1),
+            ServiceHealth("changing", "", desired=2, ready=1, completed=1),
         ),
     ],
 )
@@ -186,10 +186,10 @@ def test_each_slot_has_a_progress_bar() -> None:
 
 def test_replicas_column_shows_completed_and_unhealthy_states() -> None:
     service = {"Spec": {"Mode": ONE_REPLICA}, "ServiceStatus": {"DesiredTasks": 1}, "Health": {"Done": 1, "Wanted": 1}}
-    assert (format_replicas(service, whole=True), format_replicas(service)) == ("0/1 (1/1 completed)", "0/1")
-    assert format_replicas({**service, "Health": {"Done": 0, "Wanted": 1}}, whole=True) == "0/1"
+    assert (format_replicas(service, detailed=True), format_replicas(service)) == ("0/1 (1/1 completed)", "0/1")
+    assert format_replicas({**service, "Health": {"Done": 0, "Wanted": 1}}, detailed=True) == "0/1"
     for why, shown in (
         ("unhealthy container: no curl", "0/1 (unhealthy)"),
         ("waits for db: unhealthy container", "0/1"),
     ):
-        assert format_replicas({**service, "Health": {"Why": why}}, whole=True) == shown
+        assert format_replicas({**service, "Health": {"Why": why}}, detailed=True) == shown

@@ -121,9 +121,9 @@ def test_tables_fit_the_terminal() -> None:
     assert render_table(rows, width=30) == ["ID   COMMAND", f"1    {'x' * 24}…"]
     assert render_table(rows, width=3)[1] == f"1    {'x' * 9}…"
     both = [["ID", "COMMAND"], ["1" * 12, "x" * 12]]
-    assert render_table(both, width=24, spare=("ID",))[1] == f"{'1' * 8}…   {'x' * 12}"
+    assert render_table(both, width=24, shrink_first=("ID",))[1] == f"{'1' * 8}…   {'x' * 12}"
     assert "\033[" not in "".join(render_table([["STATUS"], ["Up 2 hours"]]))
-    assert render_table([["STATUS"], ["Up 2 hours"]], colour=True) == ["STATUS", "\033[32mUp 2 hours\033[0m"]
+    assert render_table([["STATUS"], ["Up 2 hours"]], use_color=True) == ["STATUS", "\033[32mUp 2 hours\033[0m"]
 
 
 COLUMNS = {"ID": ("THE ID", lambda o: o["Id"][:2]), "Name": ("NAME", lambda o: o["Name"])}
@@ -244,7 +244,7 @@ def test_status_lines_respect_no_color_and_dumb_terminal(
     monkeypatch.setattr("sys.stderr", screen := FakeTerminal())
     lines = StatusLines(["a", "bcd"])
     for name, text in [("a", "1"), ("bcd", "1"), ("a", "2"), ("a", "1")]:
-        lines.set_status(name, text, "red", passing=text == "2")
+        lines.set_status(name, text, "red", transient=text == "2")
     assert screen.told() == told
 
 

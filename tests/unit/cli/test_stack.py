@@ -129,16 +129,16 @@ def test_plan_is_formatted_as_readable_diff() -> None:
 
 def test_health_text_shows_progress_and_reason() -> None:
     assert (
-        ServiceHealth("troubled", "no suitable node", wanted=2, ready=1, done=0).summary
+        ServiceHealth("troubled", "no suitable node", desired=2, ready=1, completed=0).summary
         == "1/2 running: no suitable node"
     )
-    assert ServiceHealth("well", "", wanted=2, ready=2, done=2).summary == "2/2 complete"
+    assert ServiceHealth("well", "", desired=2, ready=2, completed=2).summary == "2/2 complete"
 
 
 def test_service_has_not_ended_while_tasks_run_or_restart() -> None:
-    assert ServiceHealth("failed", "exit 3", wanted=1, ready=0, done=0, running=0).has_ended
-    assert not ServiceHealth("failed", "unhealthy", wanted=1, ready=0, done=0, running=1).has_ended
-    assert not ServiceHealth("failing", "exit 3", wanted=1, ready=0, done=0, running=0).has_ended
+    assert ServiceHealth("failed", "exit 3", desired=1, ready=0, completed=0, running=0).has_ended
+    assert not ServiceHealth("failed", "unhealthy", desired=1, ready=0, completed=0, running=1).has_ended
+    assert not ServiceHealth("failing", "exit 3", desired=1, ready=0, completed=0, running=0).has_ended
 
 
 @pytest.mark.parametrize(("action", "failure"), [("update", "exit 1 (update rolled back)"), ("keep", "")])

@@ -160,10 +160,10 @@ def test_rotation_progress_counts_nodes_and_lists_unreachable_ones() -> None:
     half = {"TrustRoot": "old root\n", "CertIssuerPublicKey": "new"}
     nodes = [node("a", NEW_TLS_INFO), node("b", half), node("c", OLD_TLS_INFO, "down"), node("d", {})]
     now = rotation_progress(busy, nodes)
-    assert (now.nodes, now.certified, now.trusting, now.late, now.over) == (4, 2, 1, ("c",), False)
+    assert (now.nodes, now.certified, now.trusting, now.unreachable, now.complete) == (4, 2, 1, ("c",), False)
     assert now.lines[-1].startswith("  away: c: bring them back")
     locked = {**node("e", OLD_TLS_INFO), "ManagerStatus": {"Reachability": "unreachable"}}
-    assert rotation_progress(busy, [*nodes, locked]).late == ("c", "e")
-    assert not rotation_progress(SWARM, nodes).over
-    assert rotation_progress(SWARM, [node("a", NEW_TLS_INFO), node("c", OLD_TLS_INFO, "down")]).over
-    assert not rotation_progress(busy, [node("a", NEW_TLS_INFO)]).over
+    assert rotation_progress(busy, [*nodes, locked]).unreachable == ("c", "e")
+    assert not rotation_progress(SWARM, nodes).complete
+    assert rotation_progress(SWARM, [node("a", NEW_TLS_INFO), node("c", OLD_TLS_INFO, "down")]).complete
+    assert not rotation_progress(busy, [node("a", NEW_TLS_INFO)]).complete

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from common.model import BackupPlan
+from common.model import BackupSchedule
 from common.notation.backups import format_backup_label, parse_backup
 
 HOUR = 3600 * 10**9
@@ -13,16 +13,16 @@ HOUR = 3600 * 10**9
 @pytest.mark.parametrize(
     ("given", "plan"),
     [
-        ("offsite", BackupPlan(to="offsite", every=24 * HOUR)),
-        ({"to": "offsite"}, BackupPlan(to="offsite", every=24 * HOUR)),
-        ("/mnt/b every=90m  last=3", BackupPlan(to="/mnt/b", every=HOUR * 3 // 2, keep={"last": 3})),
+        ("offsite", BackupSchedule(to="offsite", every=24 * HOUR)),
+        ({"to": "offsite"}, BackupSchedule(to="offsite", every=24 * HOUR)),
+        ("/mnt/b every=90m  last=3", BackupSchedule(to="/mnt/b", every=HOUR * 3 // 2, keep={"last": 3})),
         (
             {"to": "offsite", "every": "6h", "keep": {"daily": 7, "weekly": "4"}},
-            BackupPlan(to="offsite", every=6 * HOUR, keep={"daily": 7, "weekly": 4}),
+            BackupSchedule(to="offsite", every=6 * HOUR, keep={"daily": 7, "weekly": 4}),
         ),
     ],
 )
-def test_backup_plans_are_parsed(given: Any, plan: BackupPlan) -> None:
+def test_backup_plans_are_parsed(given: Any, plan: BackupSchedule) -> None:
     assert parse_backup(format_backup_label(given)) == plan
 
 

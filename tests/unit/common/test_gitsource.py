@@ -62,7 +62,7 @@ def test_invalid_query_parameters_are_rejected(query: str, said: str) -> None:
 
 def test_fetch_is_shallow_unless_full_history_is_requested() -> None:
     source = GitSource("git://x/y", "main")
-    part, whole = (fetch_commands(source, Path("/t"), "", whole=whole) for whole in (False, True))
+    part, whole = (fetch_commands(source, Path("/t"), "", full_history=whole) for whole in (False, True))
     assert any("--depth" in command and "main" in command for command in part)
     assert not any("fetch" in command and "--depth" in command for command in whole)
     assert any(command[-2:] == ["--detach", "main"] for command in whole)

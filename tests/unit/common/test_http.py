@@ -106,7 +106,7 @@ async def test_shutdown_ends_streams_cleanly_but_aborts_incomplete_downloads(tmp
         await asyncio.Event().wait()
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        return await http.stream_response(request, endless(), whole=whole)
+        return await http.stream_response(request, endless(), must_complete=whole)
 
     async with serve_handler(tmp_path, handler) as (session, runner), session.get("http://s/") as answer:
         assert await answer.content.readany() == b"first"

@@ -169,14 +169,14 @@ def test_chained_middlewares_become_route_options() -> None:
     ],
 )
 def test_entrypoints_and_tls_labels_determine_tls_mode(labels: str, tls: str) -> None:
-    (address,) = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.a.{labels or 'priority=1'}").addresses
+    (address,) = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.a.{labels or 'priority=1'}").routes
     assert address.tls == tls
 
 
 def test_separate_http_and_https_routers_serve_both_schemes() -> None:
     lines = "routers.{0}.rule=Host(`a.example`)\nrouters.{0}.entrypoints={1}\nrouters.{0}.service=s"
     labels = f"{lines.format('a', 'web')}\n{lines.format('b', 'websecure')}\nservices.s.loadbalancer.server.port=1"
-    assert parse_labels(labels).addresses == (WebRoute(host="a.example", port=1, tls="both"),)
+    assert parse_labels(labels).routes == (WebRoute(host="a.example", port=1, tls="both"),)
 
 
 @pytest.mark.parametrize(
@@ -206,7 +206,7 @@ def test_separate_http_and_https_routers_serve_both_schemes() -> None:
 def test_router_is_dropped_if_translation_could_widen_access(labels: str, why: str) -> None:
     """A router with an unsupported part yields no route. Other routers are unaffected."""
     made = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.b.rule=Host(`b.example`)\nrouters.a.{labels}")
-    assert [address.host for address in made.addresses] == ["b.example"]
+    assert [address.host for address in made.routes] == ["b.example"]
     assert made.notes == (f"traefik.http.routers.a gives no web address: {why}",)
 
 
@@ -233,7 +233,7 @@ def test_unsupported_optional_labels_warn_but_keep_the_route() -> None:
         traefik.tcp.routers.db.rule=HostSNI(`*`)
         traefik.frontend.rule=Host:a.example
     """)
-    assert [address.host for address in made.addresses] == ["a.example"]
+    assert [address.host for address in made.routes] == ["a.example"]
     assert made.notes == tuple(f"label {label} is not understood" for label in (
         "traefik.frontend.rule",
         "traefik.tcp.routers.db.rule",

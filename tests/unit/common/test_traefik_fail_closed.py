@@ -11,8 +11,7 @@ SSO = "routers.admin.middlewares=sso@file"
 
 def read_routes(*labels: str) -> dict[str, str]:
     return {
-        route.host_path: "blocked" if route.maintenance else "open"
-        for route in parse_labels("\n".join(labels)).addresses
+        route.host_path: "blocked" if route.maintenance else "open" for route in parse_labels("\n".join(labels)).routes
     }
 
 

@@ -4,7 +4,7 @@ The keys identify the formats in the recorded releases and must never change. Th
 renames and moves like any other code.
 """
 
-from typing import Any
+from typing import Any, get_args
 
 import cli.dashboard.server
 import common.auth.caller
@@ -204,9 +204,9 @@ STORED: dict[str, Any] = {
     "stored user": common.model.user.User,
     "stored notification receiver": common.model.receiver.Receiver,
     "stored web certificate": common.model.web.WebCertificate,
-    "stored volume placement": common.model.volume_placement.VolumeHome,
+    "stored volume placement": common.model.volume_placement.VolumePlacement,
     "stored backup target": common.model.target.BackupTarget,
-    "stored registry account": common.model.account.RegistryAccount,
+    "stored registry account": common.model.account.ClusterCredentials,
     "stored registry tag": common.model.registry.RegistryTag,
     "stored registry manifest": common.model.registry.RegistryManifest,
     "stored registry blob": common.model.registry.RegistryBlob,
@@ -363,7 +363,6 @@ API: dict[str, Any] = {
     "exec start request": worker.api.execs._ExecStartRequest,
     "engine event": worker.host.events.EngineEvent,
     "build output option": worker.api.build.BuildOutputSpec,
-    "build event": worker.builder.base.BuildEvent,
     "registry credentials header": worker.images.distribution.credentials.Credentials,
     "network inspect response": common.model.network.NetworkInspect,
     "network connect request": worker.api.networks.ConnectRequest,
@@ -449,6 +448,8 @@ ROOTS = {**STORED, **SHARED, **LOG, **MESSAGES, **FILES, **API, **EXTERNAL}
 
 # Structs whose field names never leave the process. An entry covers its subclasses.
 INTERNAL: tuple[type, ...] = (
+    *get_args(worker.builder.base.BuildEvent),
+    worker.builder.base.BuildStep,
     common.identity.certificate.Certificate,
     common.identity.tls.Peer,
     common.identity.token.JoinToken,

@@ -161,6 +161,8 @@ class _ModuleScanner:
                 self._add(value, "constant", [f"struct:{layout.format}"])
 
     def _scan_constant(self, node: ast.expr) -> None:
+        if isinstance(node, ast.Call) and _last_name(node.func) == "field":
+            node = next((keyword.value for keyword in node.keywords if keyword.arg == "default"), node)
         if isinstance(node, ast.Constant | ast.JoinedStr):
             value = self._evaluate(node)
             if isinstance(value, bytes):

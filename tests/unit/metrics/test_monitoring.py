@@ -14,7 +14,7 @@ from aiohttp.test_utils import make_mocked_request
 
 from common.api import http
 from common.identity.identity import Identity
-from common.model import Autoscale, BackupPlan, Cluster, Node, Service, ServiceMode, ServiceSpec, Task, TaskState
+from common.model import Autoscale, BackupSchedule, Cluster, Node, Service, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import NodeDescription, NodeStatus
 from common.model.service import JobRun, JobStatus, ReplicatedJob, ScalingStatus, Schedule
 from common.model.task import TaskStatus
@@ -39,7 +39,7 @@ from worker.storage.backups.timing import BackupStatus
 
 MONITORING_DIR = Path(__file__).parents[3] / "packaging" / "monitoring"
 PANELS: list[dict[str, Any]] = json.loads((MONITORING_DIR / "dashboard.json").read_text())["panels"]
-BACKUP_STATUS = {"data": ActivePlan(BackupPlan(to="offsite"), BackupStatus(target="offsite", since=1.0))}
+BACKUP_STATUS = {"data": ActivePlan(BackupSchedule(to="offsite"), BackupStatus(target="offsite", since=1.0))}
 HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")  # histogram series
 
 
@@ -126,7 +126,7 @@ async def test_healthy_tasks_and_down_nodes_are_exported() -> None:
 
 async def test_scheduled_job_runs_are_exported() -> None:
     at = datetime(2026, 1, 1, tzinfo=UTC)
-    runs = [JobRun(number=1, state="complete", ended_at=at), JobRun(number=2, state="failed", ended_at=at)]
+    runs = [JobRun(iteration=1, state="complete", ended_at=at), JobRun(iteration=2, state="failed", ended_at=at)]
     mode = ServiceMode(replicated_job=ReplicatedJob())
     spec = ServiceSpec(name="backup", mode=mode, schedule=Schedule(cron="@daily"))
     status = JobStatus(runs=runs, next_run=at + timedelta(days=1))
@@ -164,8 +164,8 @@ async def test_a_certificate_that_cannot_be_read_is_left_out(tmp_path: Path, tex
 
 async def test_autoscaling_and_rebalancing_are_exported() -> None:
     spec = ServiceSpec(name="web", autoscale=Autoscale(min=2, max=9, cpu=70))
-    service = Service(id="s1", spec=spec, scaling=ScalingStatus(trouble="w1: does not say what its tasks use"))
-    cluster = Cluster(id="c1", rebalancing=datetime(2026, 1, 1, tzinfo=UTC))
+    service = Service(id="s1", spec=spec, scaling=ScalingStatus(error="w1: does not say what its tasks use"))
+    cluster = Cluster(id="c1", rebalancing_since=datetime(2026, 1, 1, tzinfo=UTC))
     assert {*(await manager_metrics(service, cluster)).splitlines()} >= {
         'shoal_service_tasks_min{service="web"} 2.0',
         'shoal_service_tasks_max{service="web"} 9.0',

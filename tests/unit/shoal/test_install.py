@@ -76,7 +76,7 @@ def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachin
     ]
     assert f'ExecStart="{steps.shoald_path()}"\n' in machine.unit.read_text()
 
-    assert [step.text for step in steps.plan_install()] == [
+    assert [step.description for step in steps.plan_install()] == [
         "systemctl enable shoald.service",
         "systemctl restart shoald.service",
     ]
@@ -101,7 +101,7 @@ def test_kernel_limits_are_raised_but_never_lowered(machine: FakeMachine, capsys
     assert others[0].name not in text
 
     watchers.path.write_text("128\n")  # lowered by another process
-    assert next(step.text for step in steps.plan_install()) == f"sysctl {watchers.name}=8192"
+    assert next(step.description for step in steps.plan_install()) == f"sysctl {watchers.name}=8192"
     assert command.main(["--yes"]) == 0
     assert (watchers.current_value, steps.SYSCTL_FILE.read_text()) == (8192, text)
     assert command.main(["--remove", "--yes"]) == 0
@@ -128,7 +128,7 @@ def test_setup_continues_when_sysctls_are_read_only(
 def test_packaged_haproxy_service_is_disabled_after_installation(machine: FakeMachine) -> None:
     machine.has("apt-get")
     (machine.programs / "haproxy").unlink()
-    said = [step.text for step in steps.plan_install()]
+    said = [step.description for step in steps.plan_install()]
     installed = said.index("apt-get install --yes --no-install-recommends conmon crun haproxy git")
     assert said[installed + 1] == "systemctl disable --now haproxy.service"
 
@@ -183,7 +183,7 @@ def test_daemon_reports_all_missing_dependencies_together(
     monkeypatch.setattr(
         requirements,
         "REQUIREMENTS",
-        (*requirements.REQUIREMENTS, requirements.Requirement("libnone.so.9", "", "libnone9", "none", vital=True)),
+        (*requirements.REQUIREMENTS, requirements.Requirement("libnone.so.9", "", "libnone9", "none", essential=True)),
     )
     with pytest.raises(InvalidArgument) as caught:
         requirements.check_requirements(Settings())

@@ -48,8 +48,8 @@ def single_finding(found: Iterable[Finding]) -> tuple[str, str]:
 def test_healthy_node_has_no_findings() -> None:
     ward = CheckContext(Settings(), NODE_IDENTITY)
     fine = (
-        checks.membership(ward),
-        checks.certificates(ward),
+        checks.check_membership(ward),
+        checks.check_certificates(ward),
         checks.check_free_space(Path("/x"), fake_statvfs(100, 100)),
         checks.check_free_space(Path("/x"), fake_statvfs(100, 0, counted=0)),
         checks.check_clock_state(0),
@@ -101,8 +101,8 @@ def test_full_neighbor_table_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_pa
     (full,) = checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=1024, full=7))
     assert (full.level, "is full with 1024 entries" in full.text) == (ERROR, True)
     assert full.next.startswith("`shoald setup --yes` raises net.ipv4.neigh.default.gc_thresh3;")
-    limit.path.write_text(f"{limit.least}\n")
-    assert limit.remedy().startswith(f"`sysctl {limit.name}={2 * limit.least}`")
+    limit.path.write_text(f"{limit.minimum}\n")
+    assert limit.remedy().startswith(f"`sysctl {limit.name}={2 * limit.minimum}`")
 
 
 async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -118,8 +118,8 @@ async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.Monk
         return free.pop()
 
     monkeypatch.setattr(inotify, "open_instance", fake_open_instance)
-    assert [*checks.watchers(ward)] == []
-    (few,) = checks.watchers(ward)
+    assert [*checks.check_watchers(ward)] == []
+    (few,) = checks.check_watchers(ward)
     assert (few.level, "fs.inotify.max_user_instances" in few.next) == (ERROR, True)
     with pytest.raises(
         Unavailable, match=r"all 128 inotify instances that they may: .* raises fs\.inotify\.max_user_instances"
@@ -128,7 +128,7 @@ async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.Monk
 
 
 def test_membership_error_is_reported() -> None:
-    (one,) = checks.membership(CheckContext(Settings(), NODE_IDENTITY, "it was removed"))
+    (one,) = checks.check_membership(CheckContext(Settings(), NODE_IDENTITY, "it was removed"))
     assert (one.level, one.text) == (ERROR, "it was removed")
 
 
@@ -141,7 +141,9 @@ def test_expiring_or_expired_certificate_is_reported(
 ) -> None:
     monkeypatch.setattr(checks, "time", SimpleNamespace(time=lambda: age * DAY))
     server = Certificate(b"", b"", b"", b"", 0.0, (age + left) * DAY)
-    found = [*checks.certificates(CheckContext(Settings(), NODE_IDENTITY, served={"tls-cert": server}))]
+    found = [
+        *checks.check_certificates(CheckContext(Settings(), NODE_IDENTITY, server_certificates={"tls-cert": server}))
+    ]
     assert [one.text.split(" in ")[-1].removeprefix("the certificate of --tls-cert is ") for one in found] == told
     assert [one.level for one in found] == [ERROR if left < 0 else WARNING] * len(told)
 
@@ -164,11 +166,11 @@ def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.Mo
     with socket.create_server(("127.0.0.1", 0)) as server:
         there, gone = (f"127.0.0.1:{port}" for port in (server.getsockname()[1], closed))
         own = Identity(node_id="a", advertise="127.0.0.1:1", managers=["127.0.0.1:1", there, gone])
-        assert single_finding(checks.managers(CheckContext(Settings(), own)))[1] == (
+        assert single_finding(checks.check_managers(CheckContext(Settings(), own)))[1] == (
             f"no connection to the manager at 127.0.0.1, port {closed}: Connection refused"
         )
         settings = Settings(registry_mirrors=[f"http://{there}"], registry_caches=[f"team=http://me:secret@{gone}"])
-        assert single_finding(checks.registry(CheckContext(settings, NODE_IDENTITY))) == (
+        assert single_finding(checks.check_registry(CheckContext(settings, NODE_IDENTITY))) == (
             WARNING,
             f"no connection to the registry 127.0.0.1, port {closed}, which the settings name: Connection refused",
         )
@@ -176,10 +178,10 @@ def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.Mo
 
 def test_missing_dependency_is_an_error_only_if_required(monkeypatch: pytest.MonkeyPatch) -> None:
     wanted = [
-        requirements.Requirement("no-such-program", "does much", "a", "b", vital=vital) for vital in (True, False)
+        requirements.Requirement("no-such-program", "does much", "a", "b", essential=vital) for vital in (True, False)
     ]
     monkeypatch.setattr(requirements, "REQUIREMENTS", wanted)
-    found = [*checks.programs(CheckContext(Settings(), NODE_IDENTITY))]
+    found = [*checks.check_programs(CheckContext(Settings(), NODE_IDENTITY))]
     assert [one.level for one in found] == [ERROR, WARNING]
     assert found[0].text == "this machine lacks no-such-program: does much"
 

@@ -34,7 +34,7 @@ async def test_only_missing_digests_and_credentials_are_filled_in() -> None:
     asked: list[tuple[str, str]] = []
     engine: Any = SimpleNamespace(distribution=SimpleNamespace(describe=describe))
     project = {"services": {name: {"image": image} for name, image in IMAGES.items()}}
-    said = Deployment(project=project, images={"given": PinnedImage()}, accounts={"same": ""}, only=[*IMAGES][:-1])
+    said = Deployment(project=project, images={"given": PinnedImage()}, credentials={"same": ""}, only=[*IMAGES][:-1])
     own, cluster = (
         encode_header({"a.io": {"username": "me"}}),
         encode_header({"username": "cluster", "serveraddress": "d.io"}),
@@ -47,4 +47,4 @@ async def test_only_missing_digests_and_credentials_are_filled_in() -> None:
         "given": "",
         "kept": "sha256:1",
     }
-    assert {name for name, account in found.accounts.items() if account} == {"one", "given"}
+    assert {name for name, account in found.credentials.items() if account} == {"one", "given"}

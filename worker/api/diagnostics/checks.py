@@ -37,20 +37,20 @@ class CheckContext(NamedTuple):
 
     settings: Settings
     identity: Identity
-    trouble: str = ""
-    served: Mapping[str, Certificate] = {}
+    membership_error: str = ""
+    server_certificates: Mapping[str, Certificate] = {}
     repair: bool = False
 
 
 Check = Callable[[CheckContext], Iterable[Finding]]
 
 
-def membership(context: CheckContext) -> Iterator[Finding]:
-    if context.trouble:
-        yield Finding(level=ERROR, topic=MEMBERSHIP, text=context.trouble)  # the message includes the remedy
+def check_membership(context: CheckContext) -> Iterator[Finding]:
+    if context.membership_error:
+        yield Finding(level=ERROR, topic=MEMBERSHIP, text=context.membership_error)  # the message includes the remedy
 
 
-def disk(context: CheckContext) -> Iterator[Finding]:
+def check_disk(context: CheckContext) -> Iterator[Finding]:
     devices = {directory.stat().st_dev: directory for directory in (context.settings.state, context.settings.root)}
     for directory in devices.values():
         yield from check_free_space(directory, os.statvfs(directory))
@@ -69,7 +69,7 @@ def check_free_space(directory: Path, stats: os.statvfs_result) -> Iterator[Find
             yield Finding(level=level, topic="disk", text=text, next=step)
 
 
-def clock(_: CheckContext) -> Iterator[Finding]:
+def check_clock(_: CheckContext) -> Iterator[Finding]:
     libc = ctypes.CDLL(None, use_errno=True)
     state = libc.adjtimex(ctypes.create_string_buffer(512))  # a zeroed struct timex makes this read-only
     if state < 0:
@@ -83,23 +83,23 @@ def check_clock_state(state: int) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="clock", text=text, next="run `timedatectl set-ntp true`, or install chrony")
 
 
-def certificates(context: CheckContext) -> Iterator[Finding]:
+def check_certificates(context: CheckContext) -> Iterator[Finding]:
     now = time.time()
     if node_cert := collect_node_certificates(context.identity, None).get("node"):
         step = "automatic renewal failed: check `journalctl -u shoald` on this node"
         yield from expiry_findings("this node", node_cert, now, step)
-    for flag, certificate in context.served.items():
+    for flag, certificate in context.server_certificates.items():
         yield from expiry_findings(f"--{flag}", certificate, now, "replace the certificate file and restart shoald")
 
 
-def programs(context: CheckContext) -> Iterator[Finding]:
+def check_programs(context: CheckContext) -> Iterator[Finding]:
     for requirement in requirements.missing_requirements(context.settings):
         text = f"{requirement.name} is not installed ({requirement.purpose})"
-        level = ERROR if requirement.vital else WARNING
+        level = ERROR if requirement.essential else WARNING
         yield Finding(level=level, topic="programs", text=text, next="install it with `shoald setup --yes`")
 
 
-def cgroups(_: CheckContext) -> Iterator[Finding]:
+def check_cgroups(_: CheckContext) -> Iterator[Finding]:
     yield from check_cgroup_limits(host.supported_limits(cgroup_hierarchies()))
 
 
@@ -110,7 +110,7 @@ def check_cgroup_limits(supported: Mapping[str, bool]) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="cgroups", text=text, next=step)
 
 
-def kernel(_: CheckContext) -> Iterator[Finding]:
+def check_kernel(_: CheckContext) -> Iterator[Finding]:
     directory = Path("/lib/modules")
     loaded = _PROC / "modules"
     if loaded.exists() and loaded.read_text() and directory.is_dir():  # some kernels have everything built in
@@ -124,7 +124,7 @@ def check_kernel_modules(release: str, installed: Iterable[str]) -> Iterator[Fin
         yield Finding(level=WARNING, topic="kernel", text=text, next="reboot into the installed kernel")
 
 
-def processes(_: CheckContext) -> Iterator[Finding]:
+def check_processes(_: CheckContext) -> Iterator[Finding]:
     running = int((_PROC / "loadavg").read_text().split()[3].partition("/")[2])
     allowed = (int((_PROC / "sys/kernel" / name).read_text()) for name in ("pid_max", "threads-max"))
     yield from check_thread_count(running, min(allowed))
@@ -137,7 +137,7 @@ def check_thread_count(running: int, allowed: int) -> Iterator[Finding]:
         yield Finding(level=ERROR, topic="processes", text=text, next=step)
 
 
-def forwarding(context: CheckContext) -> Iterator[Finding]:
+def check_forwarding(context: CheckContext) -> Iterator[Finding]:
     """Check the forwarding sysctls. The daemon sets them at startup, but reloading all sysctls can revert them."""
     wrong = [
         name for name, expected in links.FORWARDING_SYSCTLS.items() if _sysctl_differs(_PROC / "sys" / name, expected)
@@ -163,16 +163,16 @@ def changed_sysctl_findings(names: Iterable[str], *, repaired: bool) -> Iterator
         yield Finding(level=REPAIRED if repaired else ERROR, topic="forwarding", text=text, next=step)
 
 
-def managers(context: CheckContext) -> Iterator[Finding]:
+def check_managers(context: CheckContext) -> Iterator[Finding]:
     identity = context.identity
     yield from connectivity.check_managers(address for address in identity.managers if address != identity.advertise)
 
 
-def registry(context: CheckContext) -> Iterator[Finding]:
+def check_registry(context: CheckContext) -> Iterator[Finding]:
     yield from connectivity.check_registries(context.settings)
 
 
-def connections(_: CheckContext) -> Iterator[Finding]:
+def check_connections(_: CheckContext) -> Iterator[Finding]:
     directory = _PROC / "sys/net/netfilter"
     if (directory / "nf_conntrack_count").exists():
         count, limit = (int((directory / f"nf_conntrack_{name}").read_text()) for name in ("count", "max"))
@@ -186,7 +186,7 @@ def check_conntrack_usage(count: int, limit: int) -> Iterator[Finding]:
         yield Finding(level=ERROR, topic="connections", text=text, next=step)
 
 
-def watchers(_: CheckContext) -> Iterator[Finding]:
+def check_watchers(_: CheckContext) -> Iterator[Finding]:
     """Check for free inotify instances by opening a few, because the kernel does not report their usage."""
     with ExitStack() as stack:
         try:
@@ -201,7 +201,7 @@ def watchers(_: CheckContext) -> Iterator[Finding]:
             yield Finding(level=ERROR, topic="watchers", text=text, next=kernel_limits.INOTIFY_INSTANCES.remedy())
 
 
-def neighbours(_: CheckContext) -> Iterator[Finding]:
+def check_neighbours(_: CheckContext) -> Iterator[Finding]:
     for (version, limit), name in zip(kernel_limits.NEIGHBOR_LIMITS.items(), ("arp_cache", "ndisc_cache"), strict=True):
         statistics = _PROC / "net/stat" / name
         if statistics.exists() and limit.path.exists():  # absent outside the host's network namespace
@@ -223,7 +223,7 @@ def check_neighbor_overflow(version: str, limit: kernel_limits.KernelLimit, stat
         yield Finding(level=ERROR, topic="neighbours", text=text, next=limit.remedy())
 
 
-def memory(_: CheckContext) -> Iterator[Finding]:
+def check_memory(_: CheckContext) -> Iterator[Finding]:
     lines = (line.split() for line in (_PROC / "meminfo").read_text().splitlines())
     meminfo = {name.rstrip(":"): int(kilobytes) for name, kilobytes, *_ in lines}
     yield from check_available_memory(meminfo["MemAvailable"], meminfo["MemTotal"])
@@ -237,6 +237,16 @@ def check_available_memory(free: int, total: int) -> Iterator[Finding]:
 
 
 CHECKS: tuple[Check, ...] = (
-    *(membership, disk, clock, certificates, programs, cgroups, kernel, processes, memory),
-    *(forwarding, connections, watchers, neighbours, managers, registry),
+    *(
+        check_membership,
+        check_disk,
+        check_clock,
+        check_certificates,
+        check_programs,
+        check_cgroups,
+        check_kernel,
+        check_processes,
+        check_memory,
+    ),
+    *(check_forwarding, check_connections, check_watchers, check_neighbours, check_managers, check_registry),
 )

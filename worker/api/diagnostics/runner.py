@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from functools import partial
 
 from common.aio.daemon_thread import run_in_daemon_thread
-from common.protocol.checkup import Finding, check_failed_finding, run_check
+from common.protocol.checkup import Finding, check_failed_finding, check_topic, run_check
 from common.settings import Settings
 from worker.api.diagnostics.checks import CHECKS, Check, CheckContext
 from worker.membership.membership import Membership
@@ -26,12 +26,12 @@ class NodeChecker:
         settings: Settings,
         membership: Membership,
         checks: Sequence[Check] = CHECKS,
-        more: Callable[[], Iterable[Finding]] = tuple,
+        extra_findings: Callable[[], Iterable[Finding]] = tuple,
     ) -> None:
         self._settings = settings
         self._membership = membership
         self._checks = checks
-        self._extra_findings = more
+        self._extra_findings = extra_findings
         files = {
             "tls-cert": settings.tls_cert,
             "registry-cert": settings.registry_cert,
@@ -66,5 +66,5 @@ class NodeChecker:
         return (
             done.pop().result()
             if done
-            else [check_failed_finding(check.__name__, f"timed out after {CHECK_TIMEOUT:.0f} seconds")]
+            else [check_failed_finding(check_topic(check), f"timed out after {CHECK_TIMEOUT:.0f} seconds")]
         )

@@ -42,7 +42,7 @@ async def pin_deployment_images(
             with suppress(InvalidArgument):  # the managers report invalid references
                 image = parse_reference(str(service.get("image") or ""))
                 auth_headers = {
-                    AUTH_HEADER: deployment.accounts.get(name, ""),
+                    AUTH_HEADER: deployment.credentials.get(name, ""),
                     CONFIG_HEADER: headers.get(CONFIG_HEADER, ""),
                 }
                 lookups[name] = image, credentials_from_headers(auth_headers, image.domain)
@@ -63,4 +63,4 @@ async def pin_deployment_images(
     client_auth = {
         name: encode_auth_header(credentials) for name, (_, credentials) in lookups.items() if credentials != ANONYMOUS
     }
-    return replace(deployment, images=images | deployment.images, accounts=client_auth | deployment.accounts)
+    return replace(deployment, images=images | deployment.images, credentials=client_auth | deployment.credentials)

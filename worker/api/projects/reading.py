@@ -51,7 +51,7 @@ def read_project(path: str, stack: str) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
     env_path = os.path.join(os.path.dirname(path), ".env")
     env = read_dotenv(env_path, {}) if os.path.isfile(env_path) else {}
-    compose = load_compose([path], {**env, "COMPOSE_PROJECT_NAME": stack}, as_project=True)
+    compose = load_compose([path], {**env, "COMPOSE_PROJECT_NAME": stack}, compose_mode=True)
     try:
         compose, inactive = apply_profiles(compose, env.get("COMPOSE_PROFILES", ""))
         if not compose["services"]:
@@ -69,9 +69,11 @@ def read_project(path: str, stack: str) -> Deployment:
         for group in (sections["services"], legacy_services(compose, sections))
     )
     project = {section: dict(entries) for section, entries in sections.items()} | {"services": services}
-    _raise_errors(translate_project(stack, project).faults, compose)
+    _raise_errors(translate_project(stack, project).errors, compose)
     contents = {f"{section}.{name}": data for section, group in files.items() for name, data in group.items()}
-    return Deployment(project=project, contents=contents, before=before, inactive=inactive, notes=compose.warnings)
+    return Deployment(
+        project=project, contents=contents, legacy_services=before, inactive=inactive, notes=compose.warnings
+    )
 
 
 def _raise_errors(errors: Sequence[ComposeError], compose: Compose) -> None:

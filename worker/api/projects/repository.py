@@ -29,7 +29,7 @@ async def fetch_deployment(engine: Engine, request: FetchProjectRequest) -> Fetc
     return replace(
         response,
         deployment=await pin_deployment_images(
-            engine, response.deployment, {CONFIG_HEADER: request.accounts}, request.cluster
+            engine, response.deployment, {CONFIG_HEADER: request.credentials}, request.cluster_credentials
         ),
     )
 
@@ -39,14 +39,16 @@ async def fetch_project(request: FetchProjectRequest, directory: Path) -> FetchP
     follow = request.follow
     source = GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
     hosts = directory / "hosts"
-    hosts.write_text(request.hosts)
+    hosts.write_text(request.known_hosts)
     with _git_environment(source, request.key, hosts) as environment:
-        if (commit := await resolve_remote_commit(source, directory, environment)) == request.known:
-            return FetchProjectResponse(commit=commit, hosts=hosts.read_text())
+        if (commit := await resolve_remote_commit(source, directory, environment)) == request.known_commit:
+            return FetchProjectResponse(commit=commit, known_hosts=hosts.read_text())
         checkout = await fetch_repository(source, directory, environment)
     commit = (checkout / ".git" / "HEAD").read_text().strip()  # the branch may have advanced since the check
     return FetchProjectResponse(
-        commit=commit, deployment=await load_compose_file(checkout, follow.path, request.stack), hosts=hosts.read_text()
+        commit=commit,
+        deployment=await load_compose_file(checkout, follow.path, request.stack),
+        known_hosts=hosts.read_text(),
     )
 
 

@@ -40,16 +40,16 @@ def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
 
 def add_container_findings(impact: StopImpact, result: object) -> StopImpact:
     """Add findings about standalone containers. `result` is the node's UsageSample, or the ShoalError from requesting it."""
-    counts = None if isinstance(result, ShoalError) else msgspec.convert(result, UsageSample).others
+    counts = None if isinstance(result, ShoalError) else msgspec.convert(result, UsageSample).standalone
     if counts is None:
         reason = result.message if isinstance(result, ShoalError) else "the node runs an older version of Shoal"
         text = f"cannot list the node's standalone containers: {reason}"
         finding = Finding(level=UNKNOWN, topic="containers", text=text, next="run `docker ps` on that node")
         return replace(impact, findings=[*impact.findings, finding])
-    impact = replace(impact, returning=counts.running - counts.ending)
-    if not counts.ending:
+    impact = replace(impact, restart_on_boot=counts.running - counts.non_restarting)
+    if not counts.non_restarting:
         return impact
-    text = f"standalone containers that would not restart after a reboot: {counts.ending}"
+    text = f"standalone containers that would not restart after a reboot: {counts.non_restarting}"
     step = "list them with `docker ps` on that node, and run `docker update --restart unless-stopped NAME` for those that should restart"
     return replace(
         impact, findings=[*impact.findings, Finding(level=WARNING, topic="containers", text=text, next=step)]

@@ -33,15 +33,15 @@ class TunnelNotServed(NotFound):
 class _Connection(NamedTuple):
     node_id: str
     session: aiohttp.ClientSession
-    carrier: aiohttp.ClientWebSocketResponse
+    websocket: aiohttp.ClientWebSocketResponse
 
     @property
     def is_open(self) -> bool:
-        connection = self.carrier.get_extra_info("socket")
-        return not self.carrier.closed and connection is not None and connection.fileno() >= 0
+        connection = self.websocket.get_extra_info("socket")
+        return not self.websocket.closed and connection is not None and connection.fileno() >= 0
 
     async def close(self) -> None:
-        reset_on_close(self.carrier.get_extra_info("socket"))
+        reset_on_close(self.websocket.get_extra_info("socket"))
         await self.session.close()
 
 
@@ -62,9 +62,9 @@ class TunnelPool:
                 yield local
             return
         connection = self._take_idle(node) or await self._open(node)
-        stream = WebSocketStream(connection.carrier)
+        stream = WebSocketStream(connection.websocket)
         try:
-            async with abort_on_disconnect(connection.carrier.get_extra_info("socket")):
+            async with abort_on_disconnect(connection.websocket.get_extra_info("socket")):
                 yield stream
                 await stream.finish()
         except BaseException as error:

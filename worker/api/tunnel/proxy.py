@@ -53,13 +53,13 @@ _UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # a node's response for an endpoin
 class _CachedLocation(NamedTuple):
     """Caches a container's location for one user. `expires_at` is monotonic time."""
 
-    place: ContainerLocation
-    asker: caller.Caller
-    until: float
+    location: ContainerLocation
+    user: caller.Caller
+    expires_at: float
 
     @property
     def is_valid(self) -> bool:
-        return self.asker == caller.current() and time.monotonic() < self.until
+        return self.user == caller.current() and time.monotonic() < self.expires_at
 
 
 def _cache_entry(location: ContainerLocation, ttl: float) -> _CachedLocation:
@@ -112,8 +112,8 @@ class TunnelProxy:
     async def _locate(self, name: str) -> ContainerLocation | None:
         cached = self._exec_locations.get(name) or self._last_inspected.pop(name, None)
         if cached is not None and cached.is_valid:
-            return cached.place
-        reference = (cached.place.task_id or cached.place.container_id) if cached else name
+            return cached.location
+        reference = (cached.location.task_id or cached.location.container_id) if cached else name
         response = await self._query_manager(f"{LOCATE_PATH}/{quote(reference, safe='')}", None) if name else None
         if response is not None:
             return msgspec.convert(response, ContainerLocation)
@@ -140,7 +140,7 @@ class TunnelProxy:
                 client = take_over_connection(request)
                 if endpoint == _EXEC_ENDPOINT:
                     self._cache_exec_location(response, location)
-                downstream = _HijackedClient(client, two_ways=has_route_flag(endpoint, DUPLEX))
+                downstream = _HijackedClient(client, duplex=has_route_flag(endpoint, DUPLEX))
                 if response:
                     await downstream.send(response)
                 if not is_complete:
@@ -182,9 +182,9 @@ async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -
 class _HijackedClient:
     """Adapts the client's hijacked connection to ClientStream."""
 
-    def __init__(self, client: HijackedConnection, *, two_ways: bool) -> None:
+    def __init__(self, client: HijackedConnection, *, duplex: bool) -> None:
         self._client = client
-        self._is_duplex = two_ways
+        self._is_duplex = duplex
         self._response_started = False
 
     async def read(self) -> bytes:

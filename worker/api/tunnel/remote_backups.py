@@ -125,9 +125,9 @@ class BackupRouter:
             return None, request
         if site.target is not None:
             request = replace(request, target=site.target.name, full_target=site.target)
-        if site.place is None or site.place.node_id == self._local_node_id():
+        if site.node is None or site.node.node_id == self._local_node_id():
             return None, request
-        return site.place, request if request.full_target else self._attach_credentials(request, site.place)
+        return site.node, request if request.full_target else self._attach_credentials(request, site.node)
 
     def _attach_credentials(self, request: R, node: NodeLocation) -> R:
         """Attach the credentials of a target that only this node knows."""

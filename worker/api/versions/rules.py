@@ -62,12 +62,12 @@ class TransformBefore:
 
     version: ApiVersion
     path: str
-    change: Callable[[dict[str, Any]], None]
+    transform: Callable[[dict[str, Any]], None]
 
     def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
         if newest < self.version:
             for target in _objects_at(value, _split_path(self.path)):
-                self.change(target)
+                self.transform(target)
 
 
 def _remove_fields(value: Any, paths: Iterable[str]) -> None:

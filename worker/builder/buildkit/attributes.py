@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, Unsupported
 from common.model.shared import Ulimit
 from worker.builder.base import BuildRequest
-from worker.builder.buildkit.messages import Typed
+from worker.builder.buildkit.messages import TypedAttrs
 from worker.builder.dockerfile.parse import check_syntax_directive, is_builtin_frontend
 
 FRONTENDS = ("dockerfile.v0", "gateway.v0")  # gateway.v0 names its frontend image in the "source" attribute
@@ -52,7 +52,7 @@ class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
     contexts: dict[str, str] = {}
 
 
-def parse_frontend_attrs(attrs: Mapping[str, str], imports: Iterable[Typed] = ()) -> FrontendOptions:
+def parse_frontend_attrs(attrs: Mapping[str, str], imports: Iterable[TypedAttrs] = ()) -> FrontendOptions:
     """Raises InvalidArgument or Unsupported for an attribute that the builder cannot honor."""
     options = FrontendOptions(request=BuildRequest(dockerfile=""))
     for name, value in attrs.items():
@@ -169,7 +169,7 @@ def _parse_cache_imports(value: str) -> dict[str, object]:
     try:
         items = msgspec.json.decode(value, type=list[dict[str, object]])
         entries = [
-            Typed(type=str(item.get("Type", "")), attrs=msgspec.convert(item.get("Attrs") or {}, dict[str, str]))
+            TypedAttrs(type=str(item.get("Type", "")), attrs=msgspec.convert(item.get("Attrs") or {}, dict[str, str]))
             for item in items
         ]
     except msgspec.MsgspecError as error:
@@ -190,7 +190,7 @@ _REQUEST_PARSERS: dict[str, Callable[[str], dict[str, object]]] = {
 }
 
 
-def _cache_refs(entries: Iterable[Typed]) -> tuple[str, ...]:
+def _cache_refs(entries: Iterable[TypedAttrs]) -> tuple[str, ...]:
     refs = []
     for entry in entries:
         if entry.type != "registry" or not entry.attrs.get("ref"):

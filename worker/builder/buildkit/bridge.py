@@ -39,7 +39,7 @@ from worker.builder.buildkit.messages import (
     ReturnRequest,
     StatFileRequest,
     StatFileResponse,
-    Typed,
+    TypedAttrs,
     Worker,
 )
 from worker.builder.buildkit.progress import StatusBuffer
@@ -153,7 +153,7 @@ class LLBBridgeService:
     async def _get_job(self, headers: Headers) -> BuildJob:
         return await self._jobs.get_running(headers.get(_BUILD_ID_HEADER, ""))
 
-    async def build(self, job: BuildJob, frontend: str, attrs: Mapping[str, str], imports: Iterable[Typed]) -> str:
+    async def build(self, job: BuildJob, frontend: str, attrs: Mapping[str, str], imports: Iterable[TypedAttrs]) -> str:
         """Run the build that the attributes describe and return the image id. Raises ShoalError."""
         if frontend not in FRONTENDS:
             raise Unsupported(f"frontend {frontend!r} is not supported: only Dockerfile builds are supported")

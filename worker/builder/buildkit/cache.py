@@ -35,7 +35,7 @@ class CacheService:
         filters = parse_cache_filters(request.filter, unused_for=request.keep_duration)
         rows = {row.id: row for row in self._cache.list_records()}
         keep = max(request.reserved_space, request.max_used_space)
-        result = await self._cache.prune(filters, every=request.all, keep=keep, free=request.min_free_space)
+        result = await self._cache.prune(filters, prune_all=request.all, keep=keep, free=request.min_free_space)
         for id in result["CachesDeleted"] or ():
             yield _usage_record(rows[id])
 

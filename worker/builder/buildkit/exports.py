@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from common.errors import Unsupported
-from worker.builder.buildkit.messages import Typed
+from worker.builder.buildkit.messages import TypedAttrs
 
 _EXPORTER_TYPES = ("moby", "tar", "local")
 
@@ -19,11 +19,11 @@ class Export(msgspec.Struct, frozen=True, kw_only=True):
     tags: tuple[str, ...] = ()
 
 
-def parse_exporters(exporters: Sequence[Typed]) -> tuple[Export, ...]:
+def parse_exporters(exporters: Sequence[TypedAttrs]) -> tuple[Export, ...]:
     return tuple(_parse_exporter(exporter) for exporter in exporters)
 
 
-def _parse_exporter(exporter: Typed) -> Export:
+def _parse_exporter(exporter: TypedAttrs) -> Export:
     """Use only the "name" attribute and ignore the rest, as Docker does. With `push`, the client itself requests the push."""
     if exporter.type not in _EXPORTER_TYPES:
         raise Unsupported(
@@ -32,7 +32,7 @@ def _parse_exporter(exporter: Typed) -> Export:
     return Export(kind=exporter.type, tags=tuple(tag for tag in exporter.attrs.get("name", "").split(",") if tag))
 
 
-def check_cache_exports(entries: Iterable[Typed]) -> None:
+def check_cache_exports(entries: Iterable[TypedAttrs]) -> None:
     """Accept only inline cache exports, which are implicit because every image serves as a cache. Raises Unsupported."""
     for entry in entries:
         if entry.type != "inline":

@@ -46,7 +46,7 @@ async def sync_directory(
     *,
     only: Sequence[str] = (),
     exclude: Sequence[str] = (),
-    advance: BytesCallback = lambda _: None,
+    on_bytes: BytesCallback = lambda _: None,
 ) -> BuildContext:
     """Mirror the client's directory `name` into `directory`. `only` restricts the paths; `exclude` holds .dockerignore lines.
     Raises CallFailed, StreamLost, InvalidArgument, TooLarge, NoSpace.
@@ -60,7 +60,7 @@ async def sync_directory(
             requester = asyncio.create_task(_request_contents(pipe, indexes))
             try:
                 return await update_mirror(
-                    helpers, folder, "buildkit", _encode_transfer(pipe, listing, indexes, advance)
+                    helpers, folder, "buildkit", _encode_transfer(pipe, listing, indexes, on_bytes)
                 )
             finally:
                 requester.cancel()
@@ -71,7 +71,7 @@ async def sync_directory(
             context = (
                 await request_and_update(_prefetch_indexes(listing))
                 if listing or os.listdir(folder)
-                else BuildContext(folder=folder)
+                else BuildContext(directory=folder)
             )
         except ContentsMissing as missing:
             context = await request_and_update(missing.file_indexes)
@@ -114,7 +114,7 @@ async def _request_contents(pipe: PacketStream, indexes: Sequence[int]) -> None:
 
 
 async def _encode_transfer(
-    pipe: PacketStream, listing: bytes, indexes: Sequence[int], advance: BytesCallback
+    pipe: PacketStream, listing: bytes, indexes: Sequence[int], on_bytes: BytesCallback
 ) -> AsyncIterator[bytes]:
     yield encode_transfer_header(listing, indexes)
     remaining = len(indexes)
@@ -122,7 +122,7 @@ async def _encode_transfer(
         if not (packets := [_expect_type(packet, DATA) for packet in await pipe.receive()]):
             raise InvalidArgument(_INCOMPLETE)
         remaining -= sum(not packet.data for packet in packets)
-        advance(sum(len(packet.data) for packet in packets))
+        on_bytes(sum(len(packet.data) for packet in packets))
         yield b"".join(encode_chunk(packet.id & 0xFFFFFFFF, packet.data) for packet in packets)
 
 

@@ -30,7 +30,9 @@ class BuildKitFrontend:
         bridge = LLBBridgeService(builder, jobs, self._sessions, worker)
         control = ControlService(jobs, bridge, ResultExporter(builder, self._sessions), worker)
         methods = control.methods() | HistoryService(jobs).methods() | CacheService(cache).methods() | bridge.methods()
-        methods["/moby.buildkit.v1.Control/Session"] = GrpcMethod(Bytes, self._serve_tunneled_session, both_ways=True)
+        methods["/moby.buildkit.v1.Control/Session"] = GrpcMethod(
+            Bytes, self._serve_tunneled_session, bidirectional=True
+        )
         self._methods = GrpcServer(methods, to_grpc_error)
 
     async def serve_control(self, transport: ByteTransport, fallback: StreamHandler) -> bool:

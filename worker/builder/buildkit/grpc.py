@@ -112,7 +112,7 @@ class GrpcMethod:
 
     request: type[Any]
     handler: Callable[[Mapping[str, str], Any], Any]
-    both_ways: bool = False
+    bidirectional: bool = False
 
 
 def is_grpc_request(stream: Http2Stream) -> bool:
@@ -133,7 +133,7 @@ class GrpcServer:
             if method is None:
                 raise GrpcStatusError(UNIMPLEMENTED, f"gRPC method {path} is not supported")
             pipe: MessageStream[Any, Any] = MessageStream(stream, method.request)
-            if method.both_ways:
+            if method.bidirectional:
                 await stream.send_headers([(":status", "200"), _CONTENT_TYPE])
                 await method.handler(stream.headers, pipe)
             else:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated
 
-from worker.builder.buildkit.messages import RpcStatus, Typed
+from worker.builder.buildkit.messages import RpcStatus, TypedAttrs
 from worker.builder.buildkit.protobuf import Message
 
 STARTED, COMPLETE, DELETED = 0, 1, 2
@@ -30,7 +30,7 @@ class HistoryRecord(Message, frozen=True, kw_only=True):
     ref: Annotated[str, 1] = ""
     frontend: Annotated[str, 2] = ""
     frontend_attrs: Annotated[dict[str, str], 3] = {}
-    exporters: Annotated[tuple[Typed, ...], 4] = ()
+    exporters: Annotated[tuple[TypedAttrs, ...], 4] = ()
     error: Annotated[RpcStatus | None, 5] = None
     created_at: Annotated[datetime | None, 6] = None
     completed_at: Annotated[datetime | None, 7] = None

@@ -97,13 +97,13 @@ class Http2Stream:
             self.headers[name] = f"{self.headers[name]},{value}" if name in self.headers else value
 
     def feed(
-        self, data: bytes = b"", headers: Iterable[tuple[str, str]] = (), *, ended: bool = False, lost: str = ""
+        self, data: bytes = b"", headers: Iterable[tuple[str, str]] = (), *, ended: bool = False, lost_reason: str = ""
     ) -> None:
         """Deliver what the connection received for this stream."""
         self._data += data
         self._add_headers(headers)
         self._peer_ended |= ended
-        self._lost_reason = self._lost_reason or lost
+        self._lost_reason = self._lost_reason or lost_reason
         self._changed.set()
 
 
@@ -208,14 +208,14 @@ class Http2Connection:
             await self.reset_stream(stream)
 
     def _on_stream_reset(self, stream: Http2Stream) -> None:
-        stream.feed(lost="stream reset by peer")
+        stream.feed(lost_reason="stream reset by peer")
         if task := self._tasks.get(stream.stream_id):
             task.cancel()
 
     def _fail_all_streams(self) -> None:
         self._closed_reason = "connection closed by peer"
         for stream in self._streams.values():
-            stream.feed(lost=self._closed_reason)
+            stream.feed(lost_reason=self._closed_reason)
         self._window_changed.set()
 
     def _acknowledge_dropped(self, event: Event) -> None:

@@ -12,7 +12,7 @@ from common.aio.rendezvous import OFFER_TIMEOUT
 from common.errors import Conflict, NotFound, ShoalError
 from worker.builder.buildkit.exports import Export, parse_exporters
 from worker.builder.buildkit.grpc import INTERNAL, UNKNOWN, GrpcStatusError
-from worker.builder.buildkit.messages import RpcStatus, SolveRequest, Typed
+from worker.builder.buildkit.messages import RpcStatus, SolveRequest, TypedAttrs
 from worker.builder.buildkit.progress import StatusBuffer
 from worker.builder.buildkit.traces import ParentSpan, parse_traceparent
 
@@ -48,10 +48,10 @@ class BuildJob:
         return tuple(tag for export in self.exports if export.kind == "moby" for tag in export.tags)
 
 
-def _exporters(request: SolveRequest) -> tuple[Typed, ...]:
+def _exporters(request: SolveRequest) -> tuple[TypedAttrs, ...]:
     if request.exporters or not request.exporter:
         return request.exporters
-    return (Typed(type=request.exporter, attrs=request.exporter_attrs),)
+    return (TypedAttrs(type=request.exporter, attrs=request.exporter_attrs),)
 
 
 class BuildJobs:

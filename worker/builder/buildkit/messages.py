@@ -43,7 +43,7 @@ class ListWorkersResponse(Message, frozen=True, kw_only=True):
     record: Annotated[tuple[Worker, ...], 1] = ()
 
 
-class Typed(Message, frozen=True, kw_only=True):
+class TypedAttrs(Message, frozen=True, kw_only=True):
     """Serves as both CacheOptionsEntry and Exporter."""
 
     type: Annotated[str, 1] = ""
@@ -51,8 +51,8 @@ class Typed(Message, frozen=True, kw_only=True):
 
 
 class CacheOptions(Message, frozen=True, kw_only=True):
-    exports: Annotated[tuple[Typed, ...], 4] = ()
-    imports: Annotated[tuple[Typed, ...], 5] = ()
+    exports: Annotated[tuple[TypedAttrs, ...], 4] = ()
+    imports: Annotated[tuple[TypedAttrs, ...], 5] = ()
 
 
 class Definition(Message, frozen=True, kw_only=True):
@@ -77,7 +77,7 @@ class SolveRequest(Message, frozen=True, kw_only=True):
     frontend_inputs: Annotated[dict[str, bytes], 10] = {}
     internal: Annotated[bool, 11] = False
     source_policy: Annotated[bytes, 12] = b""
-    exporters: Annotated[tuple[Typed, ...], 13] = ()
+    exporters: Annotated[tuple[TypedAttrs, ...], 13] = ()
 
 
 class SolveResponse(Message, frozen=True, kw_only=True):
@@ -165,7 +165,7 @@ class BridgeSolveRequest(Message, frozen=True, kw_only=True):
     definition: Annotated[Definition | None, 1] = None
     frontend: Annotated[str, 2] = ""
     frontend_opt: Annotated[dict[str, str], 3] = {}
-    cache_imports: Annotated[tuple[Typed, ...], 12] = ()
+    cache_imports: Annotated[tuple[TypedAttrs, ...], 12] = ()
     frontend_inputs: Annotated[dict[str, Definition], 13] = {}
     source_policies: Annotated[tuple[bytes, ...], 15] = ()
 

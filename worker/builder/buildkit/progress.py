@@ -16,7 +16,18 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from common.aio.timeouts import wait_event
-from worker.builder.base import BuildEvent, BuildStep, Cached, Done, Failed, Log, Planned, Started, Transfer, Warned
+from worker.builder.base import (
+    BuildEvent,
+    BuildPlanned,
+    BuildStep,
+    BuildWarning,
+    StepCached,
+    StepCompleted,
+    StepFailed,
+    StepOutput,
+    StepStarted,
+    TransferProgress,
+)
 from worker.builder.buildkit.messages import (
     Position,
     Range,
@@ -86,24 +97,24 @@ class StatusBuffer:
 
     def __call__(self, event: BuildEvent) -> None:
         match event:
-            case Planned(steps=steps):
+            case BuildPlanned(steps=steps):
                 for step in steps:
                     self._update_vertex(Vertex(digest=step.id, inputs=step.inputs, name=vertex_name(step)))
-            case Started(step=step, at=at):
+            case StepStarted(step=step, at=at):
                 self._update_vertex(replace(self._vertex(step), started=at))
-            case Cached(step=step):
+            case StepCached(step=step):
                 self._update_vertex(replace(self._vertex(step), cached=True))
-            case Done(step=step, at=at):
+            case StepCompleted(step=step, at=at):
                 self._finish_step(step, at, "")
-            case Failed(step=step, at=at, message=message):
+            case StepFailed(step=step, at=at, message=message):
                 self.failed_step = step
                 self._finish_step(step, at, message)
-            case Log(step=step, stream=stream, data=data):
+            case StepOutput(step=step, stream=stream, data=data):
                 limiter = self._limiters.setdefault(step.id, _OutputLimiter())
                 self._append_log(step.id, stream, limiter.feed(data, _MAX_PENDING_OUTPUT - self._pending_bytes))
-            case Transfer():
+            case TransferProgress():
                 self._update_transfer(event)
-            case Warned(message=message, line=line):
+            case BuildWarning(message=message, line=line):
                 self._warn(message, line)
         self._changed.set()
 
@@ -197,7 +208,7 @@ class StatusBuffer:
             chunk = data[start : start + _CHUNK_SIZE]
             self._logs.append(VertexLog(vertex=digest, timestamp=datetime.now(UTC), stream=stream, msg=chunk))
 
-    def _update_transfer(self, event: Transfer) -> None:
+    def _update_transfer(self, event: TransferProgress) -> None:
         label = f"{event.status.lower()} {event.name}".strip()
         now = datetime.now(UTC)
         done = bool(event.total) and event.current >= event.total

@@ -35,7 +35,7 @@ class _Timestamp(Message, frozen=True, kw_only=True):
 class _Codec:
     """Encodes and decodes a value without its tag."""
 
-    wire: int
+    wire_type: int
     write: Callable[[Any], bytes]
     read: Callable[[Any], Any]
 
@@ -44,21 +44,21 @@ class _Codec:
 class _Field:
     name: str
     number: int
-    kind: _Codec
-    many: bool = False
-    pairs: tuple[_Codec, _Codec] | None = None
+    codec: _Codec
+    repeated: bool = False
+    map_codecs: tuple[_Codec, _Codec] | None = None
 
 
 def encode(message: Message) -> bytes:
     parts: list[bytes] = []
     for field in _fields(type(message)):
         value = getattr(message, field.name)
-        if field.pairs:
+        if field.map_codecs:
             parts += [_encode_map_entry(field, key, item) for key, item in value.items()]
-        elif field.many:
-            parts += [_encode_field(field.number, field.kind, item) for item in value]
+        elif field.repeated:
+            parts += [_encode_field(field.number, field.codec, item) for item in value]
         elif value is not None and (value or isinstance(value, Message)):
-            parts.append(_encode_field(field.number, field.kind, value))
+            parts.append(_encode_field(field.number, field.codec, value))
     return b"".join(parts)
 
 
@@ -71,7 +71,7 @@ def decode(data: bytes, kind: type[M]) -> M:
             field = fields.get(number)
             if field is None:
                 continue
-            if wire != field.kind.wire:
+            if wire != field.codec.wire_type:
                 raise ValueError(f"field {number} has unexpected wire type {wire}")
             _store_field(values, field, raw)
     except (ValueError, IndexError) as error:
@@ -80,33 +80,35 @@ def decode(data: bytes, kind: type[M]) -> M:
 
 
 def _store_field(values: dict[str, Any], field: _Field, raw: Any) -> None:
-    if field.pairs:
-        key, item = _decode_map_entry(field.pairs, raw)
+    if field.map_codecs:
+        key, item = _decode_map_entry(field.map_codecs, raw)
         values.setdefault(field.name, {})[key] = item
-    elif field.many:
-        values.setdefault(field.name, []).append(field.kind.read(raw))
+    elif field.repeated:
+        values.setdefault(field.name, []).append(field.codec.read(raw))
     else:
-        values[field.name] = field.kind.read(raw)
+        values[field.name] = field.codec.read(raw)
 
 
 def _decode_map_entry(codecs: tuple[_Codec, _Codec], raw: bytes) -> tuple[Any, Any]:
     values = {number: value for number, _, value in iter_fields(raw)}
     return tuple(
-        codec.read(values.get(number, b"" if codec.wire == BYTES else 0)) for number, codec in enumerate(codecs, 1)
+        codec.read(values.get(number, b"" if codec.wire_type == BYTES else 0)) for number, codec in enumerate(codecs, 1)
     )
 
 
 def _encode_map_entry(field: _Field, key: Any, value: Any) -> bytes:
-    assert field.pairs
+    assert field.map_codecs
     return _encode_field(
-        field.number, _BYTES_CODEC, _encode_field(1, field.pairs[0], key) + _encode_field(2, field.pairs[1], value)
+        field.number,
+        _BYTES_CODEC,
+        _encode_field(1, field.map_codecs[0], key) + _encode_field(2, field.map_codecs[1], value),
     )
 
 
 def _encode_field(number: int, codec: _Codec, value: Any) -> bytes:
     data = codec.write(value)
-    length = encode_varint(len(data)) if codec.wire == BYTES else b""
-    return encode_varint(number << 3 | codec.wire) + length + data
+    length = encode_varint(len(data)) if codec.wire_type == BYTES else b""
+    return encode_varint(number << 3 | codec.wire_type) + length + data
 
 
 def _encode_timestamp(moment: datetime) -> bytes:
@@ -142,9 +144,9 @@ def _fields_by_number(kind: type[Message]) -> dict[int, _Field]:
 def _make_field(name: str, hint: Any, number: int) -> _Field:
     origin, inner = get_origin(hint), get_args(hint)
     if origin is dict:
-        return _Field(name, number, _BYTES_CODEC, pairs=(_codec_for(inner[0]), _codec_for(inner[1])))
+        return _Field(name, number, _BYTES_CODEC, map_codecs=(_codec_for(inner[0]), _codec_for(inner[1])))
     if origin is tuple:
-        return _Field(name, number, _codec_for(inner[0]), many=True)
+        return _Field(name, number, _codec_for(inner[0]), repeated=True)
     if origin in (Union, types.UnionType):
         hint = next(member for member in inner if member is not type(None))
     return _Field(name, number, _codec_for(hint))

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, Unsupported
 from common.fs.dockerignore import IgnoreMatcher, parse_dockerignore
 from common.fs.gitsource import parse_git
-from worker.builder.base import BuildContext, BuildRequest, Transfer
+from worker.builder.base import BuildContext, BuildRequest, TransferProgress
 from worker.builder.buildkit import filesync
 from worker.builder.buildkit.attributes import FrontendOptions
 from worker.builder.buildkit.grpc import CallFailed
@@ -63,14 +63,14 @@ class SourceFetcher:
             ignore = read_dockerignore(dockerfile_dir, f"{options.filename}{_DOCKERIGNORE}")
         if options.context:
             directory, bare = await self._fetch_remote_context(options.context)
-            context = BuildContext(folder=directory)
+            context = BuildContext(directory=directory)
             text = text if text is not None else bare or read_dockerfile(directory, options.filename)
         else:
             context = await self._sync_context(
                 options.context_name, ignore, None if text is None else referenced_paths(text)
             )
         if text is None:
-            text = read_dockerfile(context.folder, options.filename)
+            text = read_dockerfile(context.directory, options.filename)
         self._progress.set_dockerfile(options.filename, text)
         contexts = {name: await self._resolve_named_context(name, source) for name, source in options.contexts.items()}
         request = replace(options.request, dockerfile=text, dockerfile_name=options.filename, contexts=contexts)
@@ -100,7 +100,7 @@ class SourceFetcher:
             names = (options.filename, f"{options.filename}{_DOCKERIGNORE}", options.filename.lower())
             return (
                 await self._sync_from_client(options.dockerfile_from, directory, only=names, on_bytes=advance)
-            ).folder
+            ).directory
 
     async def _sync_context(self, name: str, ignore: str | None, paths: tuple[str, ...] | None) -> BuildContext:
         """Sync the main context from the client. `paths` are all the paths that the Dockerfile reads, if known.
@@ -111,7 +111,7 @@ class SourceFetcher:
                 synced = await self._sync_from_client(
                     name, self._create_dir("ignore"), only=(_DOCKERIGNORE,), on_bytes=advance
                 )
-            ignore = read_dockerignore(synced.folder)
+            ignore = read_dockerignore(synced.directory)
         exclude, lock, fetched = _ignore_patterns(ignore), asyncio.Lock(), list[BuildContext]()
 
         async def sync_all(step: str = "[internal] load full build context") -> BuildContext:
@@ -128,14 +128,14 @@ class SourceFetcher:
         if paths is None:
             return await sync_all(_LOAD_CONTEXT_STEP)
         if not paths:
-            return BuildContext(folder=self._create_dir("nothing"), whole=sync_all)
+            return BuildContext(directory=self._create_dir("nothing"), fetch_full=sync_all)
         directory = await self._mirror_dir(f"{' '.join(paths)} in {name}")
         async with self._transfer_step(_LOAD_CONTEXT_STEP, "context") as advance:
             subset = await self._sync_from_client(name, directory, only=paths, exclude=exclude, on_bytes=advance)
         return (
             await sync_all()
-            if await asyncio.to_thread(traverses_symlink, subset.folder, paths)
-            else replace(subset, whole=sync_all)
+            if await asyncio.to_thread(traverses_symlink, subset.directory, paths)
+            else replace(subset, fetch_full=sync_all)
         )
 
     async def _fetch_remote_context(self, address: str) -> tuple[Path, str | None]:
@@ -161,7 +161,7 @@ class SourceFetcher:
         if repository := parse_git(source):
             async with self._transfer_step(f"[context {name}] load {source}", name):
                 return BuildContext(
-                    folder=await clone_source(repository, self._create_dir(f"named-{name}"), self.session)
+                    directory=await clone_source(repository, self._create_dir(f"named-{name}"), self.session)
                 )
         kind, _, dir_name = source.partition(":")
         if kind != "local":
@@ -172,7 +172,7 @@ class SourceFetcher:
             ignore_dir, mirror = self._create_dir(f"ignore-{dir_name}"), await self._mirror_dir(dir_name)
             synced = await self._sync_from_client(dir_name, ignore_dir, only=(_DOCKERIGNORE,), on_bytes=advance)
             return await self._sync_from_client(
-                dir_name, mirror, exclude=_ignore_patterns(read_dockerignore(synced.folder)), on_bytes=advance
+                dir_name, mirror, exclude=_ignore_patterns(read_dockerignore(synced.directory)), on_bytes=advance
             )
 
     async def _sync_from_client(self, name: str, directory: Path, **options: object) -> BuildContext:
@@ -200,7 +200,7 @@ class SourceFetcher:
         def advance(count: int) -> None:
             nonlocal total
             total += count
-            self._progress(Transfer(step=step, name=f"{label}:", status="transferring", current=total))
+            self._progress(TransferProgress(step=step, name=f"{label}:", status="transferring", current=total))
 
         async with report_step(self._progress, step):
             yield advance

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 from common.errors import ShoalError
 from common.masking import mask_credentials
-from worker.builder.base import BuildStep, Done, Failed, ProgressCallback, Started
+from worker.builder.base import BuildStep, ProgressCallback, StepCompleted, StepFailed, StepStarted
 
 
 def make_step(text: str) -> BuildStep:
@@ -20,10 +20,10 @@ def make_step(text: str) -> BuildStep:
 @asynccontextmanager
 async def report_step(progress: ProgressCallback, step: BuildStep) -> AsyncIterator[None]:
     """Report the step's start, then its completion or failure. A canceled step reports nothing further."""
-    progress(Started(step=step, at=datetime.now(UTC)))
+    progress(StepStarted(step=step, at=datetime.now(UTC)))
     try:
         yield
     except ShoalError as error:
-        progress(Failed(step=step, at=datetime.now(UTC), message=error.message))
+        progress(StepFailed(step=step, at=datetime.now(UTC), message=error.message))
         raise
-    progress(Done(step=step, at=datetime.now(UTC)))
+    progress(StepCompleted(step=step, at=datetime.now(UTC)))

@@ -40,7 +40,7 @@ def copy_sources(job: dict[str, Any]) -> None:
                 "When using COPY with more than one source file, the destination must be a directory and end with a /"
             )
         is_dir = path.endswith("/") or not all(item.includes_top for item in sources)
-        copier = _Copier(job, root, CopyTarget(root, path, folder=is_dir))
+        copier = _Copier(job, root, CopyTarget(root, path, is_dir=is_dir))
         for item in sources:
             copier.copy_source(item)
 
@@ -55,10 +55,10 @@ class _Copier:
         self._excluded = IgnoreMatcher(job["exclude"]) if job.get("exclude") else None
 
     def copy_source(self, item: ResolvedSource) -> None:
-        if self._job.get("unpack") is not False and not item.source.folder and self._unpack(item):
+        if self._job.get("unpack") is not False and not item.source.is_dir and self._unpack(item):
             return
         name = self._destination(item)
-        with self._applier(self._root, keep_kind=True) as extractor:
+        with self._extractor(self._root, keep_kind=True) as extractor:
             extractor.extract_entries(self._target.missing_directories(name.rpartition("/")[0], self._owner or (0, 0)))
             if not item.includes_top:
                 missing = self._target.missing_directories(name, self._owner or (0, 0))
@@ -68,8 +68,8 @@ class _Copier:
             extractor.finish()
 
     def _destination(self, item: ResolvedSource) -> str:
-        if item.includes_top and (self._target.is_directory or item.kept):
-            return f"{self._target.path}/{item.kept or item.named}".strip("/")
+        if item.includes_top and (self._target.is_directory or item.preserved_path):
+            return f"{self._target.path}/{item.preserved_path or item.basename}".strip("/")
         return self._target.path
 
     def _adjust_copied_entry(self, entry: TarEntry) -> TarEntry:
@@ -80,7 +80,7 @@ class _Copier:
             entry = entry._replace(mode=self._mode(entry.mode, entry.type == DIRECTORY))
         return entry
 
-    def _applier(self, root: int, *, keep_kind: bool) -> TarExtractor:
+    def _extractor(self, root: int, *, keep_kind: bool) -> TarExtractor:
         return TarExtractor(root, ExtractOptions(whiteouts=False, keep_kind=keep_kind))
 
     def _unpack(self, item: ResolvedSource) -> bool:
@@ -89,14 +89,14 @@ class _Copier:
         try:
             if not is_archive(fd):
                 if self._job.get("unpack"):
-                    raise InvalidArgument(f"cannot extract {item.named!r} with --unpack: not a tar archive")
+                    raise InvalidArgument(f"cannot extract {item.basename!r} with --unpack: not a tar archive")
                 return False
-            with self._applier(self._root, keep_kind=True) as extractor:
+            with self._extractor(self._root, keep_kind=True) as extractor:
                 extractor.extract_entries(self._target.missing_directories(self._target.path, self._owner or (0, 0)))
                 extractor.finish()
             dir_fd = open_in_root(self._root, self._target.path or ".", _DIR_FLAGS)
             try:
-                with self._applier(dir_fd, keep_kind=False) as extractor:
+                with self._extractor(dir_fd, keep_kind=False) as extractor:
                     extractor.extract_entries(
                         (self._adjust_extracted_entry(entry), data)
                         for entry, data in read_entries(Stream(_read_decompressed(fd)))

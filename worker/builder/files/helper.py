@@ -79,7 +79,7 @@ def _merge(job: Job) -> None:
         for upper in job["uppers"]:
             dir_fd = os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
-                with TarExtractor(root, ExtractOptions(removing=True)) as extractor:
+                with TarExtractor(root, ExtractOptions(apply_whiteouts=True)) as extractor:
                     extractor.extract(
                         TarSource(assemble_archive(TarPacker(whiteouts=True, sparse=True).pack_tree(dir_fd, "")))
                     )

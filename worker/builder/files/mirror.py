@@ -43,17 +43,17 @@ class _MirrorState(NamedTuple):
     listing: bytes = b""
     identity: str = ""
     size: int = 0
-    doubted: FilesByNumber = {}
-    on_top: FilesByNumber = {}
+    unreliable: FilesByNumber = {}
+    top_level: FilesByNumber = {}
 
 
 class _UpdatePlan(NamedTuple):
     """The files to write (`new`) and to compare (`recheck`). Both listings are None if the listing is unchanged."""
 
     new: FilesByNumber
-    again: FilesByNumber
-    before: dict[str, FileMetadata] | None = None
-    after: dict[bytes, FileMetadata] | None = None
+    recheck: FilesByNumber
+    old_listing: dict[str, FileMetadata] | None = None
+    new_listing: dict[bytes, FileMetadata] | None = None
 
 
 def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
@@ -66,14 +66,14 @@ def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
     listing, offered = _read_record(source), _unpack_numbers(_read_record(source))
     digest, state = hashlib.sha256(job["client"].encode() + listing).digest(), _load_state(directory)
     if digest == state.listing:
-        plan = _UpdatePlan({}, state.doubted | state.on_top)
+        plan = _UpdatePlan({}, state.unreliable | state.top_level)
     else:
         cached = _load_items(directory) if state.listing else {}
         plan = _plan_update(cached, read_listing(listing, job["client"], cached), state)
-    needed = plan.new.keys() | plan.again.keys()
+    needed = plan.new.keys() | plan.recheck.keys()
     if not needed <= offered:
         return {"wanted": sorted(needed)}
-    if needed or plan.after is not None:
+    if needed or plan.new_listing is not None:
         try:
             state = _apply_plan(directory, plan, state, _read_chunks(source, offered), now)._replace(listing=digest)
             _save_state(directory, state)
@@ -93,7 +93,7 @@ def _plan_update(
     cached: Mapping[bytes, FileMetadata], after: dict[bytes, FileMetadata], state: _MirrorState
 ) -> _UpdatePlan:
     before = {item.path: item for item in cached.values()}
-    unreliable = {item.path for item in state.doubted.values()}
+    unreliable = {item.path for item in state.unreliable.values()}
     changed, new, same = {""}, {}, {}
     for number, item in enumerate(after.values()):
         if before.get(item.path) != item:
@@ -130,29 +130,29 @@ def _apply_plan(
     with ExitStack() as stack:
         root = os.open(directory / "files", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         stack.callback(os.close, root)
-        writer = stack.enter_context(ContentWriter(root, plan.new, plan.again))
-        if plan.before is None or plan.after is None:
+        writer = stack.enter_context(ContentWriter(root, plan.new, plan.recheck))
+        if plan.old_listing is None or plan.new_listing is None:
             writer.write_chunks(chunks)
         else:
-            update_tree(root, plan.before, plan.after.values())
+            update_tree(root, plan.old_listing, plan.new_listing.values())
             writer.write_chunks(chunks)
-            finalize_tree(root, plan.after.values())
-            state = _save_items(directory, plan.after)
-    fetched = (plan.new | plan.again).items()
+            finalize_tree(root, plan.new_listing.values())
+            state = _save_items(directory, plan.new_listing)
+    fetched = (plan.new | plan.recheck).items()
     unreliable = {
         number: item
         for number, item in fetched
         if number in writer.size_mismatches or _has_unreliable_metadata(item, now)
     }
     identity = state.identity if state.identity and not writer.content_changed else os.urandom(16).hex()
-    return state._replace(identity=identity, doubted=unreliable)
+    return state._replace(identity=identity, unreliable=unreliable)
 
 
 def _save_items(directory: Path, items: dict[bytes, FileMetadata]) -> _MirrorState:
     (directory / "items").write_bytes(marshal.dumps(_to_tuples(items)))
     files = {number: item for number, item in enumerate(items.values()) if item.has_content}
     unstamped = {number: item for number, item in files.items() if not item.stamp}
-    return _MirrorState(size=sum(item.size for item in files.values()), on_top=_possibly_replaced(unstamped, {""}))
+    return _MirrorState(size=sum(item.size for item in files.values()), top_level=_possibly_replaced(unstamped, {""}))
 
 
 def _has_unreliable_metadata(item: FileMetadata, now: int) -> bool:
@@ -213,11 +213,13 @@ def _load_items(directory: Path) -> dict[bytes, FileMetadata]:
 
 def _load_state(directory: Path) -> _MirrorState:
     try:
-        listing, identity, size, doubted, on_top = marshal.loads((directory / "state").read_bytes())
-        return _MirrorState(listing, identity, size, _from_tuples(doubted), _from_tuples(on_top))
+        listing, identity, size, unreliable, top_level = marshal.loads((directory / "state").read_bytes())
+        return _MirrorState(listing, identity, size, _from_tuples(unreliable), _from_tuples(top_level))
     except (FileNotFoundError, EOFError, ValueError, TypeError):  # missing or truncated
         return _MirrorState()
 
 
 def _save_state(directory: Path, state: _MirrorState) -> None:
-    (directory / "state").write_bytes(marshal.dumps((*state[:3], _to_tuples(state.doubted), _to_tuples(state.on_top))))
+    (directory / "state").write_bytes(
+        marshal.dumps((*state[:3], _to_tuples(state.unreliable), _to_tuples(state.top_level)))
+    )

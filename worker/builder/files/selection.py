@@ -20,13 +20,13 @@ class ResolvedSource(NamedTuple):
 
     root: int
     source: SourcePath
-    named: str
-    kept: str
+    basename: str
+    preserved_path: str
 
     @property
     def includes_top(self) -> bool:
         """Whether the source itself is copied. For a directory, only the contents are, unless --parents preserves its name."""
-        return bool(self.kept) or not self.source.folder
+        return bool(self.preserved_path) or not self.source.is_dir
 
 
 def resolve_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedSource]:
@@ -38,7 +38,7 @@ def resolve_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedSourc
         parents = bool(job.get("parents"))
         prefix, pivot, _ = spec["pattern"].partition("/./")
         strip_count = len([part for part in prefix.split("/") if part not in ("", ".")]) if pivot else 0
-        for source in find_sources(root, spec["pattern"], deep=parents):
+        for source in find_sources(root, spec["pattern"], globstar=parents):
             preserved = "/".join(source.path.split("/")[strip_count:]) if parents else ""
             resolved.append(ResolvedSource(root, source, spec.get("name") or os.path.basename(source.path), preserved))
     return resolved
@@ -54,11 +54,13 @@ def digest_sources(job: dict[str, Any]) -> dict[str, Any]:
         excluded = IgnoreMatcher(job["exclude"]) if job.get("exclude") else None
         for item in sources:
             digest.update(
-                f"{item.named if not item.source.folder else ''}\0{item.kept}\n".encode("utf-8", "surrogateescape")
+                f"{item.basename if not item.source.is_dir else ''}\0{item.preserved_path}\n".encode(
+                    "utf-8", "surrogateescape"
+                )
             )
             for entry, data in SourceTree(item.root, item.source, "", excluded).entries(top=item.includes_top):
                 _hash_entry(digest, entry, data, owners=job["owners"])
-        kinds = {"dir" if item.source.folder else "file" for item in sources}
+        kinds = {"dir" if item.source.is_dir else "file" for item in sources}
         return {
             "digest": digest.hexdigest(),
             "kind": kinds.pop() if len(sources) == 1 else "multi",

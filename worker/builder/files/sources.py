@@ -27,17 +27,17 @@ class SourcePath(NamedTuple):
     """A path to copy, as it was named. If it ends in a link, `is_dir` describes the target."""
 
     path: str
-    folder: bool
+    is_dir: bool
 
 
-def find_sources(root: int, pattern: str, *, deep: bool = False) -> list[SourcePath]:
+def find_sources(root: int, pattern: str, *, globstar: bool = False) -> list[SourcePath]:
     """Return the paths that match. A glob may match nothing, but a missing literal path raises NotFound.
     With `globstar`, "**" matches any number of directories.
     """
     path = "/".join(_normalize_parts(pattern))
     if not re.search(r"[*?\[\\]", path):
         return [_stat_source(root, path, pattern)]
-    matches = dict.fromkeys(_glob(root, "", path.split("/"), deep=deep))
+    matches = dict.fromkeys(_glob(root, "", path.split("/"), globstar=globstar))
     return [_stat_source(root, match, pattern) for match in matches]
 
 
@@ -63,25 +63,25 @@ def _stat_source(root: int, path: str, pattern: str) -> SourcePath:
         os.close(fd)
 
 
-def _glob(root: int, parent: str, parts: Sequence[str], *, deep: bool) -> Iterator[str]:
+def _glob(root: int, parent: str, parts: Sequence[str], *, globstar: bool) -> Iterator[str]:
     try:
         dir_fd = open_in_root(root, parent or ".", _DIR_FLAGS)
     except (FileNotFoundError, NotADirectoryError):
         return
-    any_depth = deep and parts[0] == "**" and len(parts) > 1
+    any_depth = globstar and parts[0] == "**" and len(parts) > 1
     try:
         with os.scandir(dir_fd) as entries:
             names = sorted(entry.name for entry in entries if not (any_depth and entry.is_symlink()))
     finally:
         os.close(dir_fd)
     if any_depth:
-        yield from _glob(root, parent, parts[1:], deep=deep)
+        yield from _glob(root, parent, parts[1:], globstar=globstar)
     for name in filter(_compile_matcher(parts[0]), names):
         path = f"{parent}/{name}" if parent else name
         if len(parts) == 1:
             yield path
         else:
-            yield from _glob(root, path, parts if any_depth else parts[1:], deep=deep)
+            yield from _glob(root, path, parts if any_depth else parts[1:], globstar=globstar)
 
 
 @cache
@@ -101,7 +101,7 @@ class SourceTree:
 
     def entries(self, *, top: bool = True) -> Iterator[tuple[TarEntry, DataReader]]:
         """Yield entries sorted by name, parents first. Without `top`, the source directory's own entry is omitted."""
-        if not self._source.folder:
+        if not self._source.is_dir:
             yield from self._walk_file()
             return
         dir_fd = open_in_root(self._root, self._source.path or ".", _DIR_FLAGS)

@@ -24,15 +24,15 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 class CopyTarget:
     """The destination of a COPY under the descriptor `root`, with links in its parent path resolved."""
 
-    def __init__(self, root: int, path: str, *, folder: bool) -> None:
+    def __init__(self, root: int, path: str, *, is_dir: bool) -> None:
         self._root = root
         parent, _, base = path.strip("/").rpartition("/")
-        resolved = resolve_symlinks(root, path) if folder else f"{resolve_symlinks(root, parent)}/{base}"
+        resolved = resolve_symlinks(root, path) if is_dir else f"{resolve_symlinks(root, parent)}/{base}"
         self.path = resolved.strip("/")
         self._existing_stat = self._stat(self.path)
-        if self._existing_stat is not None and not stat.S_ISDIR(self._existing_stat.st_mode) and folder:
+        if self._existing_stat is not None and not stat.S_ISDIR(self._existing_stat.st_mode) and is_dir:
             raise InvalidArgument(f"{path!r} exists and is not a directory")
-        self.is_directory = folder or (self._existing_stat is not None and stat.S_ISDIR(self._existing_stat.st_mode))
+        self.is_directory = is_dir or (self._existing_stat is not None and stat.S_ISDIR(self._existing_stat.st_mode))
 
     def _stat(self, path: str) -> os.stat_result | None:
         try:
@@ -83,7 +83,7 @@ def create_workdir(job: dict[str, Any]) -> bool:
     with ExitStack() as stack:
         root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
         stack.callback(os.close, root)
-        target = CopyTarget(root, job["target"], folder=True)
+        target = CopyTarget(root, job["target"], is_dir=True)
         owner = resolve_owner(Path(job["root"]), job["owner"]) or (0, 0)
         with TarExtractor(root, ExtractOptions(whiteouts=False, keep_kind=True)) as extractor:
             extractor.extract_entries(target.missing_directories(target.path, owner))

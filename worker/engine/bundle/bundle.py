@@ -62,7 +62,7 @@ def _build_process(container: Container, hostname: str, rootfs: Path, security: 
     arguments = [INIT_MOUNT_PATH, "--", *container.record.command] if host.init else container.record.command
     process: dict[str, Any] = {
         "terminal": config.tty,
-        "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.additional},
+        "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.additional_gids},
         "args": arguments,
         "env": build_environment(config, hostname, identity.home),
         "cwd": config.working_dir or "/",

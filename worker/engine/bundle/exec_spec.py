@@ -43,7 +43,7 @@ def build_exec_process(container: Container, request: ExecRequest) -> dict[str, 
     }
     result["env"] = _exec_environment(container, base["env"], request, identity)
     if identity is not None:
-        additional = {"additionalGids": identity.additional}
+        additional = {"additionalGids": identity.additional_gids}
         result["user"] = base["user"] | {"uid": identity.uid, "gid": identity.gid} | additional
     if request.privileged:
         result["capabilities"] = _all_capabilities()

@@ -11,12 +11,12 @@ from common.model.container import Resources, ThrottleDevice
 _CPU_PERIOD = 100_000  # microseconds
 
 
-def oci_resources(resources: Resources, *, changing: bool = False) -> dict[str, Any]:
+def oci_resources(resources: Resources, *, for_update: bool = False) -> dict[str, Any]:
     """Return only the limits that are set. Device rules come from worker/engine/spec/devices.py."""
     sections = {
         "memory": _memory_limits(resources),
-        "cpu": _cpu_limits(resources, changing=changing),
-        "pids": _pids_limit(resources, changing=changing),
+        "cpu": _cpu_limits(resources, for_update=for_update),
+        "pids": _pids_limit(resources, for_update=for_update),
         "blockIO": _block_io_limits(resources),
     }
     return {name: section for name, section in sections.items() if section}
@@ -37,9 +37,9 @@ def _memory_limits(resources: Resources) -> dict[str, Any]:
     return memory
 
 
-def _cpu_limits(resources: Resources, *, changing: bool) -> dict[str, Any]:
+def _cpu_limits(resources: Resources, *, for_update: bool) -> dict[str, Any]:
     """Return the CPU limits. An unlimited quota is omitted for a new container and explicit in an update."""
-    quota, period = resources.cpu_quota if changing else max(0, resources.cpu_quota), resources.cpu_period
+    quota, period = resources.cpu_quota if for_update else max(0, resources.cpu_quota), resources.cpu_period
     if resources.nano_cpus:
         quota, period = resources.nano_cpus * _CPU_PERIOD // 1_000_000_000, _CPU_PERIOD
     limits = {
@@ -54,10 +54,10 @@ def _cpu_limits(resources: Resources, *, changing: bool) -> dict[str, Any]:
     return {name: value for name, value in limits.items() if value}
 
 
-def _pids_limit(resources: Resources, *, changing: bool) -> dict[str, Any]:
+def _pids_limit(resources: Resources, *, for_update: bool) -> dict[str, Any]:
     """Return the pids limit. Unlimited is omitted for a new container and -1 in an update."""
     limit = resources.pids_limit
-    if limit is None or (limit <= 0 and not changing):
+    if limit is None or (limit <= 0 and not for_update):
         return {}
     return {"limit": limit if limit > 0 else -1}
 

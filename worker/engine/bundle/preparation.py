@@ -36,7 +36,7 @@ async def create_run(deps: ContainerDeps, container: Container) -> int:
     On failure, the caller cleans up whatever was prepared.
     """
     link_env = links.link_environment(container, deps)
-    users = deps.users if deps.users.is_remapped(container.host) else None
+    users = deps.user_namespace if deps.user_namespace.is_remapped(container.host) else None
     hosts = links.link_hosts(container, deps)
     opening = open_sandbox(container, deps.index, deps.networks, hosts, user_namespace_path(users))
     rootfs, sandbox = await gather_pair(deps.images.mount(container.id), opening)
@@ -108,8 +108,8 @@ def _build_launch_spec(container: Container, runtime: str, spec: dict[str, Any])
         tty=config.tty,
         stdin=config.open_stdin,
         stdin_once=config.stdin_once,
-        machines_dev=not is_root and not bound.isdisjoint(("/dev", "/dev/null")),
-        machines_root=is_root and all(namespace["type"] != "user" for namespace in spec["linux"]["namespaces"]),
+        mounts_host_dev=not is_root and not bound.isdisjoint(("/dev", "/dev/null")),
+        is_host_root=is_root and all(namespace["type"] != "user" for namespace in spec["linux"]["namespaces"]),
         log=None if log.type == "none" else container.log_path,
         log_max_size=limits.size,
         log_max_files=limits.files,

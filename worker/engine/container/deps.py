@@ -30,9 +30,9 @@ class ContainerDeps:
     volumes: Volumes
     networks: Networks
     index: ContainerIndex
-    disk: ContainerStore
+    store: ContainerStore
     background: BackgroundTasks
-    users: UserNamespace
+    user_namespace: UserNamespace
 
     def publish_event(self, container: Container, action: str, attributes: Mapping[str, str] | None = None) -> None:
         self.events.publish("container", action, container.id, {**container.event_attributes, **(attributes or {})})

@@ -89,7 +89,7 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
     status: str = "starting"
     failing_streak: int = 0
     log: tuple[HealthResult, ...] = ()
-    said: str = ""
+    last_output: str = msgspec.field(name="said", default="")
 
 
 class ContainerState(msgspec.Struct, frozen=True, kw_only=True):

@@ -25,7 +25,7 @@ async def run_container_command(execs: ExecManager, container: Container, reques
         output = await _read_output_tail(await execs.start(instance))
     except ShoalError as error:
         return f"failed to start: {error.message}"
-    await instance.over.wait()
+    await instance.exited.wait()
     summary = summarize_output([output.decode(errors="replace")])
     return f"exited with status {instance.exit_code}{': ' if summary else ''}{summary}" if instance.exit_code else ""
 

@@ -47,32 +47,32 @@ async def create(
     networking: NetworkingConfig,
     files: Sequence[Mount] = (),
     *,
-    heritage: InheritedStorage | None = None,
+    inherited: InheritedStorage | None = None,
     id: str = "",
-    flat_read_only: bool = False,
+    non_recursive_read_only: bool = False,
 ) -> tuple[Container, list[str]]:
     """Create a container and return it with warnings. Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name)."""
     id = id or ids.hex_id()
-    if heritage and heritage.root and not config.hostname:  # applications may name their data after the hostname
-        config = msgspec.structs.replace(config, hostname=parts.index.get_referenced(heritage.root).config.hostname)
+    if inherited and inherited.root and not config.hostname:  # applications may name their data after the hostname
+        config = msgspec.structs.replace(config, hostname=parts.index.get_referenced(inherited.root).config.hostname)
     image = _resolve_image(parts, config.image)
     with parts.index.reserve_name(name or parts.index.generate_name(), id) as reserved:
         record, warnings = _build_record(parts, reserved, id, image, config, host, networking)
         process, mount = choose_selinux_labels(record.host, parts)
-        mounts = tuple(map(without_recursive_read_only, record.mounts)) if flat_read_only else record.mounts
+        mounts = tuple(map(without_recursive_read_only, record.mounts)) if non_recursive_read_only else record.mounts
         mounts = tuple(with_default_propagation(point, parts.settings.root) for point in mounts)
         record = msgspec.structs.replace(
             record,
-            mounts=tuple(inherit_volume(point, heritage) for point in mounts) if heritage else mounts,
+            mounts=tuple(inherit_volume(point, inherited) for point in mounts) if inherited else mounts,
             files=parse_file_mounts(files, record.mounts),
             process_label=process,
             mount_label=mount,
         )
-        container = Container(record, ContainerState(), parts.disk)
+        container = Container(record, ContainerState(), parts.store)
         try:
             await _create_resources(parts, container, image)
-            if heritage and heritage.root:  # last, so that an earlier failure leaves the files in place
-                await parts.images.inherit_writable_layer(id, heritage.root)
+            if inherited and inherited.root:  # last, so that an earlier failure leaves the files in place
+                await parts.images.inherit_writable_layer(id, inherited.root)
         except BaseException:
             await asyncio.shield(destroy_container(parts, record, volumes=True))
             raise
@@ -131,7 +131,7 @@ def _pin_image_mount(deps: ContainerDeps, point: MountPoint) -> MountPoint:
 
 
 async def _create_resources(deps: ContainerDeps, container: Container, image: Image | None) -> None:
-    deps.disk.save_draft(container.record)
+    deps.store.save_draft(container.record)
     await gather_pair(
         deps.images.prepare(container.id, image, label=container.record.mount_label),
         _acquire_volumes(deps, container),
@@ -141,7 +141,7 @@ async def _create_resources(deps: ContainerDeps, container: Container, image: Im
         await deps.images.prepare(root, mounted, bare=True, label=container.record.mount_label)
     if any(point.type == "volume" and point.copy for point in container.record.mounts):
         await _populate_volumes(deps, container)
-    await deps.disk.commit(container.id)
+    await deps.store.commit(container.id)
 
 
 async def _acquire_volumes(deps: ContainerDeps, container: Container) -> None:

@@ -35,13 +35,13 @@ class ExecInstance:
 
     id: str
     container: Container
-    wish: ExecRequest
+    config: ExecRequest
     starting: bool = False
     handle: ExecProcess | None = None
     exit_code: int | None = None
     ended_at: float = 0.0
-    begun: asyncio.Event = field(default_factory=asyncio.Event)
-    over: asyncio.Event = field(default_factory=asyncio.Event)
+    start_attempted: asyncio.Event = field(default_factory=asyncio.Event)
+    exited: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
     def running(self) -> bool:
@@ -55,7 +55,7 @@ class ExecInstance:
 
     def inspect(self) -> dict[str, Any]:
         """Return the response to GET /exec/{id}/json."""
-        request = self.wish
+        request = self.config
         return {
             "ID": self.id,
             "Running": self.running,
@@ -121,7 +121,9 @@ class ExecManager:
     async def start(self, instance: ExecInstance, console_size: list[int] | None = None) -> StdioStreams:
         """Start a claimed exec and return its streams, which the caller must close. A failed start ends it with Docker's exit code."""
         request = (
-            instance.wish if console_size is None else msgspec.structs.replace(instance.wish, console_size=console_size)
+            instance.config
+            if console_size is None
+            else msgspec.structs.replace(instance.config, console_size=console_size)
         )
         try:
             process = build_exec_process(instance.container, request)
@@ -136,7 +138,7 @@ class ExecManager:
             with suppress(Conflict):  # it has already exited
                 handle.resize(*request.console_size)  # some runtimes ignore the size in the process spec
         instance.handle = handle
-        instance.begun.set()
+        instance.start_attempted.set()
         self._publish(instance, f"exec_start: {' '.join(request.cmd)}")
         handle.on_exit(lambda code: self._on_exit(instance, code))
         return handle.streams
@@ -145,7 +147,7 @@ class ExecManager:
         """Resize the exec's terminal, waiting for a start in progress. Raises Conflict if it is not running."""
         instance = self.get(id)
         if instance.starting:
-            await instance.begun.wait()
+            await instance.start_attempted.wait()
         if instance.handle is None or not instance.running:
             raise Conflict(f"exec {id} is not running", ("exec", id))
         instance.handle.resize(height, width)
@@ -165,8 +167,8 @@ class ExecManager:
     def _record_exit(self, instance: ExecInstance, code: int) -> None:
         instance.exit_code = code
         instance.ended_at = time.monotonic()
-        instance.begun.set()
-        instance.over.set()
+        instance.start_attempted.set()
+        instance.exited.set()
 
     def _prune_expired(self) -> None:
         cutoff = time.monotonic() - EXEC_RETENTION

@@ -56,9 +56,9 @@ def _uptime(state: ContainerState) -> float:
     return max(0.0, (datetime.now(UTC) - state.started_at).total_seconds()) if state.started_at else 0.0
 
 
-def next_probe_delay(health: Health | None, check: HealthConfig, passed: float) -> float:
+def next_probe_delay(health: Health | None, check: HealthConfig, uptime: float) -> float:
     """Return the seconds until the next probe. A long start interval is cut short one interval after the start period ends."""
-    interval, remaining = healthcheck_seconds(check, "interval"), healthcheck_seconds(check, "start_period") - passed
+    interval, remaining = healthcheck_seconds(check, "interval"), healthcheck_seconds(check, "start_period") - uptime
     if remaining > 0 and health is not None and health.status == "starting":
         return min(healthcheck_seconds(check, "start_interval"), remaining + interval)
     return interval
@@ -78,13 +78,13 @@ def apply_probe_result(state: ContainerState, result: HealthResult, check: Healt
     """
     health = state.health or Health()
     log = (*health.log, result)[-_MAX_RESULTS:]
-    output = health.said if state.manually_stopped else result.output
+    output = health.last_output if state.manually_stopped else result.output
     if result.exit_code == 0:
-        return Health(status="healthy", failing_streak=0, log=log, said=output)
+        return Health(status="healthy", failing_streak=0, log=log, last_output=output)
     in_grace = health.status == "starting" and uptime < healthcheck_seconds(check, "start_period")
     streak = health.failing_streak + (not in_grace)
     status = "unhealthy" if not in_grace and streak >= healthcheck_retries(check) else health.status
-    return Health(status=status, failing_streak=streak, log=log, said=output)
+    return Health(status=status, failing_streak=streak, log=log, last_output=output)
 
 
 async def _probe(deps: ContainerDeps, container: Container, check: HealthConfig) -> HealthResult:

@@ -90,7 +90,7 @@ def _create_driver(container: Container) -> LogDriver:
 
 async def forward_logs(deps: ContainerDeps, container: Container) -> None:
     """Forward lines until the current run has ended and all are sent, or the container is removed."""
-    file = deps.disk.container_dir(container.id) / "sent.json"
+    file = deps.store.container_dir(container.id) / "sent.json"
     async with container.log_forward_lock:  # an earlier run's lines go first
         cursor = _load_cursor(file)
         driver = _RetryingDriver(_create_driver(container), container)

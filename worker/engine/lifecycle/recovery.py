@@ -30,13 +30,13 @@ _UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 
 async def recover_containers(deps: ContainerDeps) -> None:
     """Recover all containers. Call after the other components have started and before serving requests."""
-    for record, state in deps.disk.load_containers():
-        deps.index.add(container := Container(record, state, deps.disk))
+    for record, state in deps.store.load_containers():
+        deps.index.add(container := Container(record, state, deps.store))
         thaw_container(container)
     runs = {container.id: await _inspect_run(deps, container) for container in deps.index}
     await deps.volumes.recover(_volume_users(deps), [id for id, run in runs.items() if isinstance(run, int)])
     await deps.networks.recover([id for id, run in runs.items() if run is not None])
-    for incomplete in list(deps.disk.find_incomplete()):
+    for incomplete in list(deps.store.find_incomplete()):
         await _remove_incomplete(deps, incomplete)
     for container in deps.index:
         await _reconcile(deps, container, runs[container.id])
@@ -64,7 +64,7 @@ async def _remove_incomplete(deps: ContainerDeps, incomplete: IncompleteContaine
     """Finish a removal or roll back a creation. Without a readable record, only resources named after the ID can exist."""
     id = incomplete.id
     try:
-        await deps.runtime.recover(id, deps.disk.bundle_dir(id))
+        await deps.runtime.recover(id, deps.store.bundle_dir(id))
         if incomplete.record is not None:
             await destroy_container(deps, incomplete.record, volumes=incomplete.volumes)
             return
@@ -72,7 +72,7 @@ async def _remove_incomplete(deps: ContainerDeps, incomplete: IncompleteContaine
         roots = [root for users in deps.images.containers_by_image().values() for root in users]
         for root in (id, *(root for root in roots if root.startswith(f"{id}."))):
             await deps.images.release(root)
-        deps.disk.remove(id)
+        deps.store.remove(id)
     except (ShoalError, OSError) as error:
         log.warning("failed to clean up incomplete container", container=id, error=str(error))
 

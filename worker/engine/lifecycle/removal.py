@@ -57,7 +57,7 @@ async def _remove_if_stopped(deps: ContainerDeps, container: Container, *, volum
         try:
             if log_forwarding.should_forward_logs(container):
                 await log_forwarding.flush_logs(container)
-            deps.disk.mark_removing(container.id, volumes=volumes)
+            deps.store.mark_removing(container.id, volumes=volumes)
             await destroy_container(deps, container.record, volumes=volumes)
         except BaseException:
             container.state = container.state_with(status="dead")
@@ -97,7 +97,7 @@ async def clean_up_run(deps: ContainerDeps, id: str, record: ContainerRecord | N
     Every step here and in `destroy_container` is idempotent, so that recovery can repeat it.
     """
     await gather_pair(deps.networks.close(id), deps.runtime.delete(id, force=True))
-    bundle_mounts.unmount_all(deps.disk.bundle_dir(id))
+    bundle_mounts.unmount_all(deps.store.bundle_dir(id))
     for root in (id, *(record.image_roots if record else ())):
         await deps.images.unmount(root)
     for point in record.mounts if record else ():
@@ -116,4 +116,4 @@ async def destroy_container(deps: ContainerDeps, record: ContainerRecord, *, vol
             if volumes and point.anonymous:
                 with suppress(NotFound, Conflict):
                     await deps.volumes.remove(point.name)
-    deps.disk.remove(record.id)
+    deps.store.remove(record.id)

@@ -62,7 +62,7 @@ async def update(deps: ContainerDeps, container: Container, request: UpdateReque
             )
         if container.running and changes:
             await deps.runtime.update(
-                container.id, oci_resources(_with_device_resets(container.host, completed), changing=True)
+                container.id, oci_resources(_with_device_resets(container.host, completed), for_update=True)
             )
             if "ulimits" in changes:
                 warnings.append("Ulimit changes take effect the next time the container starts")

@@ -49,14 +49,14 @@ def inject_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], spec
     if not requests:
         return
     cdi = discover_cdi_devices(spec_dirs)
-    for note in cdi.notes:
+    for note in cdi.warnings:
         log.warning("problem with CDI spec file", reason=note)
     applied: list[ContainerEdits] = []
     for name in dict.fromkeys(
         name for request in requests for name in _requested_device_names(request, cdi.devices, spec_dirs)
     ):
         if name not in cdi.devices:
-            reason = "; ".join([f"not defined by any valid spec file in {', '.join(spec_dirs)}", *cdi.notes])
+            reason = "; ".join([f"not defined by any valid spec file in {', '.join(spec_dirs)}", *cdi.warnings])
             raise InvalidArgument(f"CDI device injection failed: unresolvable CDI devices {name}: {reason}")
         for edits in cdi.devices[name]:
             if not any(edits is other for other in applied):

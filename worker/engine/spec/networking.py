@@ -12,7 +12,7 @@ from worker.engine.spec.namespaces import get_namespace_donor, joined_container_
 from worker.network.base import Attachment, ExtraHost, Networks, Sandbox, SandboxSpec
 
 
-def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], users: str = "") -> SandboxSpec:
+def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namespace: str = "") -> SandboxSpec:
     config, host = container.config, container.host
     return SandboxSpec(
         container_id=container.id,
@@ -30,16 +30,20 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], users: str 
         links=links,
         assigned=TASK_LABEL in config.labels,
         privileged=host.privileged,
-        users=users,
+        user_namespace=user_namespace,
     )
 
 
 async def open_sandbox(
-    container: Container, index: ContainerIndex, networks: Networks, links: tuple[ExtraHost, ...], users: str = ""
+    container: Container,
+    index: ContainerIndex,
+    networks: Networks,
+    links: tuple[ExtraHost, ...],
+    user_namespace: str = "",
 ) -> Sandbox:
     """Open the container's sandbox, or return that of the container whose network it shares. Raises NotFound, Conflict."""
     if not (ref := joined_container_ref(container.host.network_mode)):
-        return await networks.open(sandbox_spec(container, links, users))
+        return await networks.open(sandbox_spec(container, links, user_namespace))
     donor = get_namespace_donor(index, ref, "network")
     while next_ref := joined_container_ref(donor.host.network_mode):
         donor = get_namespace_donor(index, next_ref, "network")

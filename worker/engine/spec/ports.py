@@ -18,12 +18,14 @@ def parse_port(text: str) -> tuple[int, str]:
     protocol = protocol.lower() or "tcp"
     if protocol not in _PROTOCOLS:
         raise InvalidArgument(f"invalid port specification: {text!r}: protocol must be one of {', '.join(_PROTOCOLS)}")
-    return _parse_port_number(number, text, least=1), protocol
+    return _parse_port_number(number, text, minimum=1), protocol
 
 
-def _parse_port_number(number: str, text: str, *, least: int) -> int:
-    if not (number.isascii() and number.isdecimal()) or not least <= int(number) <= 65_535:
-        raise InvalidArgument(f"invalid port specification: {text!r}: port must be a number between {least} and 65535")
+def _parse_port_number(number: str, text: str, *, minimum: int) -> int:
+    if not (number.isascii() and number.isdecimal()) or not minimum <= int(number) <= 65_535:
+        raise InvalidArgument(
+            f"invalid port specification: {text!r}: port must be a number between {minimum} and 65535"
+        )
     return int(number)
 
 
@@ -66,8 +68,8 @@ def _parse_binding(number: int, protocol: str, binding: PortBinding) -> Iterator
         except ValueError:
             raise InvalidArgument(f"invalid host address {binding.host_ip!r} for published port {number}") from None
     first, dash, last = binding.host_port.partition("-")
-    low = _parse_port_number(first, binding.host_port, least=1 if dash else 0) if binding.host_port else 0
-    high = _parse_port_number(last, binding.host_port, least=low) if dash else 0
+    low = _parse_port_number(first, binding.host_port, minimum=1 if dash else 0) if binding.host_port else 0
+    high = _parse_port_number(last, binding.host_port, minimum=low) if dash else 0
     yield PortMapping(
         protocol=protocol, container_port=number, host_ip=binding.host_ip, host_port=low, last_host_port=high
     )

@@ -33,7 +33,7 @@ def _clamp(limit: Ulimit, warnings: list[str]) -> Ulimit:
     if hard != -1 and (soft > hard or soft == -1):
         raise InvalidArgument(f"ulimit soft limit must be less than or equal to hard limit: {soft} > {hard}")
     ceiling = resource.getrlimit(_rlimit_number(limit.name))[1]
-    if ceiling == -1 or _may_raise() or (hard != -1 and hard <= ceiling):
+    if ceiling == -1 or _can_raise_limits() or (hard != -1 and hard <= ceiling):
         return limit
     clamped = Ulimit(name=limit.name, soft=ceiling if soft == -1 else min(soft, ceiling), hard=ceiling)
     warnings.append(f"ulimit {limit.name}={soft}:{hard} exceeds the host limit: using {clamped.soft}:{ceiling} instead")
@@ -77,7 +77,7 @@ def _rlimit_number(name: str) -> int:
     return _LIMIT_NUMBERS.get(name) or int(getattr(resource, f"RLIMIT_{name.upper()}"))
 
 
-def _may_raise() -> bool:
+def _can_raise_limits() -> bool:
     status = Path("/proc/self/status").read_text()
     effective = next(line.split()[1] for line in status.splitlines() if line.startswith("CapEff:"))
     return bool(int(effective, 16) >> _CAP_SYS_RESOURCE & 1)

@@ -40,21 +40,23 @@ class Distribution:
         settings: Settings,
         images: LocalImages,
         sharing: BlobSharing | None = None,
-        own: ClusterRegistry | None = None,
+        cluster_registry: ClusterRegistry | None = None,
     ) -> None:
         self._images = images
-        self._cluster_registry = own
+        self._cluster_registry = cluster_registry
         self._unresponsive: dict[str, tuple[float, Backoff]] = {}  # registry → (skip until, backoff)
         self._transport = RegistryTransport(settings)
-        self._puller = Puller(images, self._transport, sharing or BlobSharing(settings, images.components), own)
-        self._pusher = Pusher(images, self._transport, own)
+        self._puller = Puller(
+            images, self._transport, sharing or BlobSharing(settings, images.components), cluster_registry
+        )
+        self._pusher = Pusher(images, self._transport, cluster_registry)
 
     def pull(
-        self, reference: Reference, credentials: Credentials = ANONYMOUS, *, platform: str = "", every_tag: bool = False
+        self, reference: Reference, credentials: Credentials = ANONYMOUS, *, platform: str = "", all_tags: bool = False
     ) -> AsyncGenerator[ProgressMessage, None]:
         """Pull an image, yielding Docker's progress messages. Closing the generator cancels the pull, which can resume later."""
         return stream_progress(
-            lambda progress: self._puller.pull(reference, credentials, progress, platform=platform, every_tag=every_tag)
+            lambda progress: self._puller.pull(reference, credentials, progress, platform=platform, all_tags=all_tags)
         )
 
     async def pull_quietly(

@@ -94,12 +94,12 @@ class PullSource:
         return self._cluster_registry is not None and await self._cluster_registry.has_blob(digest)
 
     def blob_source(self, digest: str) -> ClusterBlobSource:
-        request = BlobRequest(digest, proved=self.authorized, public=self.is_public)
+        request = BlobRequest(digest, authorized=self.authorized, public=self.is_public)
         return self._sharing.blob_source(request, self._upstream())
 
     async def fetch_blob(self, pins: PinSet, descriptor: Descriptor) -> bytes:
         """Fetch a small blob into the store and return its content."""
-        request = BlobRequest(descriptor.digest, proved=self.authorized, public=self.is_public)
+        request = BlobRequest(descriptor.digest, authorized=self.authorized, public=self.is_public)
         path = await self._sharing.ensure_blob(pins, request, descriptor.size, self._upstream())
         return await asyncio.to_thread(path.read_bytes)
 
@@ -126,7 +126,7 @@ class PullSource:
     async def _manifest_from_cluster(self, pins: PinSet, digest: str) -> bytes:
         """Return the manifest from this node or a peer, or b"" if none has it."""
         with suppress(NotFound, Unavailable):
-            request = BlobRequest(digest, proved=self.authorized, public=self.is_public, joins=False)
+            request = BlobRequest(digest, authorized=self.authorized, public=self.is_public, seed=False)
             path = await self._sharing.ensure_blob(pins, request)
             self._private = self._private or not self._components.blobs.is_public(digest)
             return await asyncio.to_thread(path.read_bytes)

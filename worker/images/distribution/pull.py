@@ -65,13 +65,13 @@ class Puller:
         progress: ProgressReporter,
         *,
         platform: str = "",
-        every_tag: bool = False,
+        all_tags: bool = False,
     ) -> None:
         """Pull one image, or every tag of a repository. Raises NotFound, Forbidden, Unavailable, InvalidArgument."""
         if reference.digest and not reference.digest.startswith("sha256:"):
             raise Unsupported(f"{reference.familiar}: only sha256 digests are supported")
         target = platforms.parse_platform(platform) if platform else None
-        if not every_tag:
+        if not all_tags:
             await self._pull_one(reference.with_default_tag(), credentials, progress, target)
             return
         origin = PullSource(

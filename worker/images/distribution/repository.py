@@ -94,7 +94,7 @@ class RepositoryClient:
             lacks_scope = any(
                 parsed.fields.get("error") == "insufficient_scope" for parsed in challenge.parse_challenges(challenges)
             )
-            error = RegistryError(response.status, text, str(response.url), scope_lacks=lacks_scope)
+            error = RegistryError(response.status, text, str(response.url), insufficient_scope=lacks_scope)
             error.retry_after = response.headers.get("Retry-After", "")
             raise error
         raise AssertionError("unreachable")
@@ -192,7 +192,7 @@ class RetryState:
             self._count += retry.MAX_ATTEMPTS - 2  # cannot connect: retry only once
         elif isinstance(error, ValueError):
             raise InvalidArgument(f"registry {self._host}: {error}") from None  # aiohttp.InvalidURL
-        delay = retry.retry_delay(self._count, retry_after, spread=random.random())
+        delay = retry.retry_delay(self._count, retry_after, jitter=random.random())
         if self._count + 1 >= retry.MAX_ATTEMPTS or delay > retry.MAX_RETRY_AFTER:
             if isinstance(error, RegistryError):
                 raise error
@@ -207,15 +207,15 @@ async def open_repository(
     reference: Reference,
     credentials: Credentials,
     actions: str = "pull",
-    places: Sequence[RegistryEndpoint] = (),
+    endpoints: Sequence[RegistryEndpoint] = (),
 ) -> AsyncIterator[RepositoryClient]:
     """Open the repository at the first endpoint that responds. `endpoints` defaults to the configured ones.
 
     Raises Unavailable, RegistryError and Forbidden.
     """
-    places = places or registry_endpoints(reference.domain, transport.settings, push="push" in actions)
+    endpoints = endpoints or registry_endpoints(reference.domain, transport.settings, push="push" in actions)
     async with transport.use():
-        yield await _first_usable_repository(transport, reference, credentials, actions, places)
+        yield await _first_usable_repository(transport, reference, credentials, actions, endpoints)
 
 
 async def _first_usable_repository(

@@ -15,9 +15,9 @@ def is_transient(status: int) -> bool:
     return status in _TRANSIENT_STATUSES
 
 
-def retry_delay(attempt: int, retry_after: str = "", *, now: datetime | None = None, spread: float = 0.5) -> float:
+def retry_delay(attempt: int, retry_after: str = "", *, now: datetime | None = None, jitter: float = 0.5) -> float:
     """Return the seconds to wait after failure number `attempt` (from 0), honoring Retry-After. `jitter` is from 0 to 1."""
-    delay = min(_INITIAL_DELAY * (1 << attempt), _MAX_DELAY) * (0.75 + spread / 2)
+    delay = min(_INITIAL_DELAY * (1 << attempt), _MAX_DELAY) * (0.75 + jitter / 2)
     return max(delay, _parse_retry_after(retry_after, now or datetime.now(UTC)))
 
 

@@ -29,7 +29,7 @@ async def search_registry(
     domain, keywords = _split_term(term)
     reference = Reference(domain, keywords)
     async with open_repository(
-        transport, reference, credentials, places=_search_endpoints(transport, domain)
+        transport, reference, credentials, endpoints=_search_endpoints(transport, domain)
     ) as repository:
         rows = await _query(repository, keywords, limit or 25)
     return [row for row in rows if _matches_filters(row, filters)]

@@ -45,10 +45,10 @@ class RegistryTransport(LazySessionPool):
     `trusted_endpoints` means that every endpoint comes from the daemon's settings, so confinement does not apply.
     """
 
-    def __init__(self, settings: Settings, *, named: bool = False) -> None:
+    def __init__(self, settings: Settings, *, trusted_endpoints: bool = False) -> None:
         super().__init__(_create_session)
         self.settings = settings
-        self.trusted_endpoints = named
+        self.trusted_endpoints = trusted_endpoints
         self._confined_pool = LazySessionPool(partial(_create_session, external_socket_factory))
 
     @asynccontextmanager

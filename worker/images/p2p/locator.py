@@ -56,13 +56,13 @@ class BlobLocator:
     def connected(self) -> bool:
         return self._send is not None
 
-    def receive(self, message: wire.BlobSourceReply | wire.Recount | wire.MembershipUpdate) -> None:
+    def receive(self, message: wire.BlobSourceReply | wire.BlobInventoryRequest | wire.MembershipUpdate) -> None:
         match message:
             case wire.BlobSourceReply():
                 future = self._pending_requests.get(message.id)
                 if future is not None and not future.done():
                     future.set_result(message)
-            case wire.Recount():
+            case wire.BlobInventoryRequest():
                 self._needs_full_report = True
                 self._changed.set()
             case wire.MembershipUpdate():
@@ -84,21 +84,21 @@ class BlobLocator:
         self,
         digest: str,
         *,
-        proved: bool = False,
+        authorized: bool = False,
         public: bool = False,
         avoid: Iterable[str] = (),
         upstream: bool = True,
-        joins: bool = True,
+        seed: bool = True,
     ) -> wire.BlobSourceReply:
         """Request a source for a blob. Raises Unavailable if no manager responds."""
         request = wire.BlobSourceRequest(
             id=object_id(),
             digest=raw_digest(digest),
-            proved=proved,
+            authorized=authorized,
             public=public,
             avoid=[*avoid],
             upstream=upstream,
-            joins=joins,
+            joins=seed,
         )
         try:
             async with asyncio.timeout(RESPONSE_TIMEOUT):
@@ -152,12 +152,12 @@ class BlobLocator:
         self._abandoned.clear()
         self._reported = held
         for digests in _batches(lost):
-            await send(wire.Holds(lost=digests))
+            await send(wire.BlobInventory(lost=digests))
         for digests in _batches(gained):
             public = [digest for digest in digests if held[digest]]
-            await send(wire.Holds(public=public, private=[digest for digest in digests if not held[digest]]))
+            await send(wire.BlobInventory(public=public, private=[digest for digest in digests if not held[digest]]))
         if receiving:
-            await send(wire.Holds(receiving=receiving[:MAX_DIGESTS_PER_MESSAGE]))
+            await send(wire.BlobInventory(receiving=receiving[:MAX_DIGESTS_PER_MESSAGE]))
 
 
 def raw_digest(digest: str) -> bytes:

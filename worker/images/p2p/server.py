@@ -49,9 +49,9 @@ class BlobAvailability(NamedTuple):
     """Describes how much of a blob this node has."""
 
     size: int
-    done: int
+    bytes_done: int
     public: bool
-    whole: bool
+    complete: bool
 
 
 PeerHandler = Callable[[web.Request, Peer], Awaitable[web.StreamResponse]]
@@ -62,7 +62,7 @@ class PeerRoute(NamedTuple):
 
     method: str
     path: str
-    answer: PeerHandler
+    handler: PeerHandler
 
 
 class PeerServer:
@@ -95,7 +95,7 @@ class PeerServer:
         if self._container_handler is not None:
             app.router.add_get(tunnel_api.TUNNEL_PATH, self._serve_container, allow_head=False)
         for route in self._routes:
-            app.router.add_route(route.method, route.path, partial(self._serve_route, route.answer))
+            app.router.add_route(route.method, route.path, partial(self._serve_route, route.handler))
         self._cluster_id = cluster_id
         runner = http.create_runner(app, shutdown_timeout=0.5, handler_cancellation=True)
         await runner.setup()
@@ -116,7 +116,10 @@ class PeerServer:
             raise Forbidden(
                 f"blob {digest} is private: the requesting node must first be authorized by the blob's registry"
             )
-        headers = {STATE_HEADER: STATE_COMPLETE if blob.whole else STATE_DOWNLOADING, DONE_HEADER: str(blob.done)}
+        headers = {
+            STATE_HEADER: STATE_COMPLETE if blob.complete else STATE_DOWNLOADING,
+            DONE_HEADER: str(blob.bytes_done),
+        }
         if request.method == "HEAD":
             return web.Response(headers={**headers, "Content-Length": str(blob.size)})
         start = _range_start(request, blob.size)
@@ -191,12 +194,12 @@ class PeerServer:
         download = self._downloads.get(digest)
         # Do not offer a download that is still queued: two nodes could deadlock, each holding the slot that the other needs.
         if download is not None and download.started:
-            return BlobAvailability(download.size, download.bytes_done, download.public, whole=False)
+            return BlobAvailability(download.size, download.bytes_done, download.public, complete=False)
         try:
             size = self._blobs.path(digest).stat().st_size
         except FileNotFoundError:
             raise NotFound(f"blob {digest} not found on this node") from None
-        return BlobAvailability(size, size, self._blobs.is_public(digest), whole=True)
+        return BlobAvailability(size, size, self._blobs.is_public(digest), complete=True)
 
     @contextmanager
     def _track_request(self, request: web.Request, node_id: str) -> Iterator[None]:

@@ -118,7 +118,9 @@ class BlobSharing:
 
     async def _query_size(self, request: BlobRequest) -> int:
         for _ in range(3):
-            source = await self.locator.find_source(request.digest, proved=request.proved, upstream=False, joins=False)
+            source = await self.locator.find_source(
+                request.digest, authorized=request.authorized, upstream=False, seed=False
+            )
             if not source.node_id:
                 break
             with suppress(ShoalError, *CONNECTION_ERRORS):

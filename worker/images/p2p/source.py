@@ -45,9 +45,9 @@ class BlobRequest:
     """
 
     digest: str
-    proved: bool = False
+    authorized: bool = False
     public: bool = False
-    joins: bool = True
+    seed: bool = True
     cached: bool = False
 
 
@@ -155,11 +155,11 @@ class ClusterBlobSource:
             try:
                 return await self._locator.find_source(
                     request.digest,
-                    proved=request.proved,
+                    authorized=request.authorized,
                     public=request.public,
                     avoid={*self._excluded_nodes, *self._quarantine.nodes()},
                     upstream=self._can_use_upstream,
-                    joins=request.joins,
+                    seed=request.seed,
                 )
             except Unavailable:
                 pass

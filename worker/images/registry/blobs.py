@@ -17,7 +17,7 @@ _STREAMING_THRESHOLD = 1 << 20  # bytes; smaller blobs are fetched fully before 
 
 class BlobEndpoints:
     def __init__(self, directory: RegistryMetadata, content: RegistryContent, caches: PullThroughCache) -> None:
-        self._directory = directory
+        self._metadata = directory
         self._content = content
         self._caches = caches
 
@@ -41,21 +41,21 @@ class BlobEndpoints:
             return await send_file(request, path, digest, headers)
 
     async def _find(self, repository: str, digest: str) -> Blob:
-        result = await self._directory.find_blob(repository, digest)
+        result = await self._metadata.find_blob(repository, digest)
         if result.blob is None:
-            raise missing_content_error("blob", repository, digest, known=result.known)
+            raise missing_content_error("blob", repository, digest, repository_exists=result.repository_exists)
         return result.blob
 
     async def remove(self, request: web.Request) -> web.Response:
         repository, digest = _repository_and_digest(request)
-        result = await self._directory.delete(repository, digest, blob=True)
-        if result.users:
+        result = await self._metadata.delete(repository, digest, blob=True)
+        if result.referenced_by:
             raise RegistryError(
                 "UNSUPPORTED",
-                f"blob {digest} is referenced by manifests in {repository}; delete them first: {', '.join(result.users[:5])}",
+                f"blob {digest} is referenced by manifests in {repository}; delete them first: {', '.join(result.referenced_by[:5])}",
             )
         if not result.done:
-            raise missing_content_error("blob", repository, digest, known=result.known)
+            raise missing_content_error("blob", repository, digest, repository_exists=result.repository_exists)
         return web.Response(status=202)
 
 

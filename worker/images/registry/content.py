@@ -30,7 +30,7 @@ class RegistryContent:
         self._components = parts
         self._retained = holdings
         self.peers = peers
-        self._directory = directory
+        self._metadata = directory
 
     def __contains__(self, digest: str) -> bool:
         return digest in self._components.blobs
@@ -80,7 +80,7 @@ class RegistryContent:
                 try:
                     await self.peers.ensure_blob(
                         pins,
-                        BlobRequest(digest, proved=True, public=True, cached=True),
+                        BlobRequest(digest, authorized=True, public=True, cached=True),
                         size,
                         upstream or self.replica_upstream(),
                     )
@@ -89,7 +89,7 @@ class RegistryContent:
             yield self._components.blobs.path(digest)
 
     def replica_upstream(self) -> ReplicaUpstream:
-        return ReplicaUpstream(self._directory, self.peers)
+        return ReplicaUpstream(self._metadata, self.peers)
 
     async def retain(self, digest: str, size: int) -> None:
         """Fetch the blob and protect it from garbage collection. Raises Unavailable."""
@@ -105,7 +105,7 @@ class ReplicaUpstream:
     """
 
     def __init__(self, directory: RegistryMetadata, peers: PeerBlobs) -> None:
-        self._directory = directory
+        self._metadata = directory
         self._peers = peers
         self._failed_nodes: set[str] = set()
         self._current_node = ""
@@ -113,7 +113,7 @@ class ReplicaUpstream:
 
     @asynccontextmanager
     async def open(self, digest: str, offset: int) -> AsyncIterator[BlobStream]:
-        sources = await self._directory.find_sources(digest)
+        sources = await self._metadata.find_sources(digest)
         source = next((source for source in sources if source.node_id not in self._failed_nodes), None)
         self._current_node = source.node_id if source is not None else ""
         if source is None:

@@ -42,9 +42,9 @@ class RegistryError(ShoalError):
         self.headers = headers or {}
 
 
-def missing_content_error(kind: str, repository: str, name: str, *, known: bool) -> RegistryError:
+def missing_content_error(kind: str, repository: str, name: str, *, repository_exists: bool) -> RegistryError:
     """Build the error for a missing "blob" or "manifest"."""
-    if not known:
+    if not repository_exists:
         return RegistryError("NAME_UNKNOWN", f"repository {repository} not found")
     return RegistryError(f"{kind.upper()}_UNKNOWN", f"{kind} {name} not found in repository {repository}", name)
 

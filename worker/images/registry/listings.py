@@ -19,7 +19,7 @@ from worker.images.registry.metadata import RegistryMetadata
 
 class ListingEndpoints:
     def __init__(self, directory: RegistryMetadata, content: RegistryContent) -> None:
-        self._directory = directory
+        self._metadata = directory
         self._content = content
 
     def routes(self) -> list[web.RouteDef]:
@@ -34,13 +34,13 @@ class ListingEndpoints:
         return http.json_response({})
 
     async def repositories(self, request: web.Request) -> web.Response:
-        page = await self._directory.list_names(_parse_page(request, ""))
+        page = await self._metadata.list_names(_parse_page(request, ""))
         return _paginated_response(request, {"repositories": page.names}, page)
 
     async def tags(self, request: web.Request) -> web.Response:
         repository = names.validate_repository(request.match_info["name"])
-        page = await self._directory.list_names(_parse_page(request, repository))
-        if not page.known:
+        page = await self._metadata.list_names(_parse_page(request, repository))
+        if not page.repository_exists:
             raise RegistryError("NAME_UNKNOWN", f"repository {repository} not found")
         return _paginated_response(request, {"name": repository, "tags": page.names}, page)
 
@@ -48,7 +48,7 @@ class ListingEndpoints:
         """List a manifest's referrers. Never responds with 404, which clients take to mean that the API is unsupported."""
         repository = names.validate_repository(request.match_info["name"])
         subject, kind = names.validate_digest(request.match_info["digest"]), request.query.get("artifactType", "")
-        page = await self._directory.find_referrers(
+        page = await self._metadata.find_referrers(
             FindReferrers(
                 repository=repository, subject=subject, artifact_type=kind, last=request.query.get("last", "")
             )

@@ -24,7 +24,7 @@ REPLICATION_TIMEOUT = 10.0  # seconds that a push waits for replicas on other no
 
 class ManifestEndpoints:
     def __init__(self, directory: RegistryMetadata, content: RegistryContent, caches: PullThroughCache) -> None:
-        self._directory = directory
+        self._metadata = directory
         self._caches = caches
         self._content = content
 
@@ -35,12 +35,12 @@ class ManifestEndpoints:
     async def get(self, request: web.Request) -> web.Response:
         """Serve GET and HEAD."""
         repository, reference = _repository_and_reference(request)
-        result = await self._directory.find_manifest(repository, reference)
+        result = await self._metadata.find_manifest(repository, reference)
         cached, manifest = self._caches.find(repository), result.manifest
         if cached is not None:
             manifest = await self._caches.get_manifest(cached, reference, manifest)
         if manifest is None:
-            raise missing_content_error("manifest", repository, reference, known=result.known)
+            raise missing_content_error("manifest", repository, reference, repository_exists=result.repository_exists)
         return await self._manifest_response(request, manifest)
 
     async def _manifest_response(self, request: web.Request, manifest: Manifest) -> web.Response:
@@ -67,9 +67,9 @@ class ManifestEndpoints:
         if by_digest and digest != reference:
             raise RegistryError("DIGEST_INVALID", f"manifest digest mismatch: expected {reference}, got {digest}")
         await self._content.put(content, data)
-        missing = await self._directory.put_manifest(
+        missing = await self._metadata.put_manifest(
             PutManifest(
-                node_id=self._directory.node_id,
+                node_id=self._metadata.node_id,
                 repository=repository,
                 tags=tags,
                 manifest=Manifest(
@@ -100,14 +100,14 @@ class ManifestEndpoints:
         backoff = Backoff(0.02, 0.5, 1.5)
         with suppress(TimeoutError):
             async with asyncio.timeout(REPLICATION_TIMEOUT):
-                while digests := [*await self._directory.under_replicated(digests)]:  # noqa: ASYNC110 (managers send no event for this)
+                while digests := [*await self._metadata.under_replicated(digests)]:  # noqa: ASYNC110 (managers send no event for this)
                     await asyncio.sleep(backoff.next_delay())
 
     async def remove(self, request: web.Request) -> web.Response:
         repository, reference = _repository_and_reference(request)
-        result = await self._directory.delete(repository, reference)
+        result = await self._metadata.delete(repository, reference)
         if not result.done:
-            raise missing_content_error("manifest", repository, reference, known=result.known)
+            raise missing_content_error("manifest", repository, reference, repository_exists=result.repository_exists)
         return web.Response(status=202)
 
 

@@ -74,8 +74,8 @@ class PullThroughCache:
         self._upstreams = {
             u.name: u for u in (CachedRegistry.parse(t, settings.insecure_registries) for t in settings.registry_caches)
         }
-        self._transport = RegistryTransport(settings, named=True)
-        self._directory = directory
+        self._transport = RegistryTransport(settings, trusted_endpoints=True)
+        self._metadata = directory
         self._content = content
         self._locks = KeyedLocks()
         self._fetched_queue: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
@@ -97,7 +97,7 @@ class PullThroughCache:
         if stored is not None and (names.is_digest(reference) or _age(stored) < TAG_TTL):
             return stored
         async with self._locks[f"{cached.repository} {reference}"]:
-            stored = (await self._directory.find_manifest(cached.repository, reference)).manifest
+            stored = (await self._metadata.find_manifest(cached.repository, reference)).manifest
             if stored is not None and _age(stored) < TAG_TTL:
                 return stored
             try:
@@ -133,16 +133,16 @@ class PullThroughCache:
             artifact_type=info.artifact_type,
         )
         await self._content.put(fetched.digest, fetched.data)
-        await self._directory.put_manifest(
+        await self._metadata.put_manifest(
             PutManifest(
-                node_id=self._directory.node_id,
+                node_id=self._metadata.node_id,
                 repository=cached.repository,
                 tags=[] if names.is_digest(reference) else [reference],
                 manifest=manifest,
                 blobs=[blob for blob in info.blobs if names.is_sha256(blob.digest)],
                 children=info.children,
                 subject=info.subject,
-                lacking=True,
+                allow_missing=True,
             )
         )
         return manifest
@@ -166,16 +166,16 @@ class PullThroughCache:
 
     async def _retain_blob(self, repository: str, digest: str) -> None:
         await self._content.peers.wait_for_download(digest)
-        blob = (await self._directory.find_blob(repository, digest)).blob
+        blob = (await self._metadata.find_blob(repository, digest)).blob
         if blob is not None and digest in self._content:
             await self._content.retain(digest, blob.size)
-            await self._directory.put_blob(repository, blob)
+            await self._metadata.put_blob(repository, blob)
 
     @asynccontextmanager
     async def _open_upstream(self, cached: CachedRepository) -> AsyncIterator[RepositoryClient]:
         upstream, reference = cached.upstream, cached.reference
         endpoints = [upstream.endpoint] if upstream.endpoint else registry_endpoints(reference.domain, self._settings)
-        async with open_repository(self._transport, reference, upstream.credentials, places=endpoints) as repository:
+        async with open_repository(self._transport, reference, upstream.credentials, endpoints=endpoints) as repository:
             yield repository
 
     @asynccontextmanager

@@ -28,7 +28,7 @@ class BlobReplicator:
     def __init__(
         self, directory: RegistryMetadata, content: RegistryContent, holdings: RetainedBlobs, parts: ImageComponents
     ) -> None:
-        self._directory = directory
+        self._metadata = directory
         self._content = content
         self._retained = holdings
         self._components = parts
@@ -71,7 +71,7 @@ class BlobReplicator:
                 try:
                     async with self._slots:
                         await self._content.retain(digest, blob.size)
-                    await self._directory.report_held([digest])
+                    await self._metadata.report_held([digest])
                     break
                 except (ShoalError, OSError) as error:
                     log.warning("failed to replicate registry blob, retrying", digest=digest, reason=str(error))

@@ -23,7 +23,7 @@ class UploadEndpoints:
     def __init__(
         self, directory: RegistryMetadata, content: RegistryContent, uploads: UploadStore, caches: PullThroughCache
     ) -> None:
-        self._directory = directory
+        self._metadata = directory
         self._content = content
         self._uploads = uploads
         self._caches = caches
@@ -53,7 +53,7 @@ class UploadEndpoints:
         repository = self._writable_repository(request)
         if mount := request.query.get("mount"):
             source = request.query.get("from", "")
-            blob = await self._directory.mount(
+            blob = await self._metadata.mount(
                 repository, names.validate_digest(mount), source and names.validate_repository(source)
             )
             if blob is not None:
@@ -120,7 +120,7 @@ class UploadEndpoints:
             await self._content.adopt(upload.data_path, blob.content_digest)
         finally:
             await self._uploads.delete(upload)
-        await self._directory.put_blob(upload.repository, blob)
+        await self._metadata.put_blob(upload.repository, blob)
         return _created_response(upload.repository, digest)
 
 

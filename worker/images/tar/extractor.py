@@ -36,7 +36,7 @@ class ExtractOptions(NamedTuple):
     """
 
     whiteouts: bool = True
-    removing: bool = False
+    apply_whiteouts: bool = False
     owner: tuple[int, int] | None = None
     keep_kind: bool = False  # refuse to replace a file with a directory or vice versa
     keep_links: bool = False  # keep a symlink to a directory if the entry is a directory
@@ -98,7 +98,7 @@ class TarExtractor:
         parent_path = "/".join(parts)
         parent = self._ensure_directory(parent_path)
         if self._options.whiteouts and base.startswith(WHITEOUT_PREFIX):
-            (self._delete_whiteout_targets if self._options.removing else self._create_whiteout)(
+            (self._delete_whiteout_targets if self._options.apply_whiteouts else self._create_whiteout)(
                 parent, parent_path, base
             )
             return
@@ -106,7 +106,7 @@ class TarExtractor:
         if entry.type == DIRECTORY:
             self._create_directory(parent, base, path, entry)
             return
-        self._remove_existing(parent, base, path, folder=False)
+        self._remove_existing(parent, base, path, for_directory=False)
         if entry.type == FILE:
             self._write_file(parent, base, entry, data)
         elif entry.type == HARD_LINK:
@@ -149,18 +149,18 @@ class TarExtractor:
         for cached in [p for p in self._directory_mtimes if p == path or p.startswith(prefix)]:
             del self._directory_mtimes[cached]
 
-    def _remove_existing(self, parent: int, base: str, path: str, *, folder: bool) -> bool:
+    def _remove_existing(self, parent: int, base: str, path: str, *, for_directory: bool) -> bool:
         """Remove an existing entry named `base`. Return True if it is a directory that can be reused instead."""
         try:
             status = os.stat(base, dir_fd=parent, follow_symlinks=False)
         except FileNotFoundError:
             return False
         is_dir = stat.S_ISDIR(status.st_mode)
-        if is_dir and folder:
+        if is_dir and for_directory:
             return True
-        if self._options.keep_kind and is_dir != folder:
+        if self._options.keep_kind and is_dir != for_directory:
             kinds = ("non-directory", "directory")
-            message = f'cannot overwrite {kinds[is_dir]} "/{path}" with {kinds[folder]} "/{path}"'
+            message = f'cannot overwrite {kinds[is_dir]} "/{path}" with {kinds[for_directory]} "/{path}"'
             raise InvalidArgument(message)
         if is_dir:
             self._invalidate_cache(path)
@@ -191,13 +191,13 @@ class TarExtractor:
     def _delete_whiteout_targets(self, parent: int, parent_path: str, base: str) -> None:
         """Delete the targets of a whiteout, for when the lower layers were extracted into the same directory."""
         for name in os.listdir(parent) if base == OPAQUE_WHITEOUT else [whiteout_target(base)]:
-            self._remove_existing(parent, name, f"{parent_path}/{name}" if parent_path else name, folder=False)
+            self._remove_existing(parent, name, f"{parent_path}/{name}" if parent_path else name, for_directory=False)
 
     def _create_directory(self, parent: int, base: str, path: str, entry: TarEntry) -> None:
         if self._options.keep_links and self._is_symlink_to_directory(parent, base, path):
             return
         hides = self._options.whiteouts and _is_whiteout(parent, base)
-        if not self._remove_existing(parent, base, path, folder=True):
+        if not self._remove_existing(parent, base, path, for_directory=True):
             os.mkdir(base, 0o700, dir_fd=parent)
         self._set_directory_metadata(path, entry)
         if hides:

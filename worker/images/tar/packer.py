@@ -50,10 +50,12 @@ class TarPacker:
     default and never used for layers.
     """
 
-    def __init__(self, *, whiteouts: bool = False, closed: Collection[str] = (), sparse: bool = False) -> None:
+    def __init__(
+        self, *, whiteouts: bool = False, skip_contents_of: Collection[str] = (), sparse: bool = False
+    ) -> None:
         self._sparse = sparse
         self._whiteouts = whiteouts
-        self._skip_contents_of = closed
+        self._skip_contents_of = skip_contents_of
         self._hard_links: dict[tuple[int, int], str] = {}
 
     def pack_tree(self, dir_fd: int, name: str) -> Iterator[TarChunk]:

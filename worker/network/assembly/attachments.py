@@ -71,7 +71,7 @@ class ClusterAttachments:
         attached.add(response.network.id)
         await self._cluster.ensure_network(response.network)
         settings = msgspec.structs.replace(
-            attachment.settings, ipam_config=_build_ipam_config(response.guest.addresses)
+            attachment.settings, ipam_config=_build_ipam_config(response.container.addresses)
         )
         return Attachment(network=response.network.id, settings=settings)
 

@@ -67,14 +67,14 @@ class ClusterNetworkManager:
         self._health_ports = health
         self._networks_changed = asyncio.Condition()
 
-    async def ensure_network(self, model: Network, *, patient: bool = False) -> None:
+    async def ensure_network(self, model: Network, *, wait: bool = False) -> None:
         """Register the network. Its bridge is created with the first sandbox. Idempotent.
 
         If `wait` is set, first wait for a deleted cluster network that still holds the subnet to be removed. Raises Conflict
         if a subnet is in use, and Forbidden if the network has changed while sandboxes are attached.
         """
         async with self._networks_changed:
-            if patient:
+            if wait:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(SUBNET_RELEASE_TIMEOUT):
                         await self._networks_changed.wait_for(
@@ -144,12 +144,15 @@ class ClusterNetworkManager:
             await self._bridges.set_up(network)
         mesh = self._build_mesh(network, endpoints)
         plan = plan_published_ports(endpoints, mesh)
-        await self._ingress.set_ports(plan.fronts, mesh)
+        await self._ingress.set_ports(plan.frontends, mesh)
         web = set(PROXY_PORTS.values()) if any(endpoint.web for endpoint in endpoints) else set()
         self._firewall.set_listening_ports(plan.relays.keys() | plan.health.keys() | web)
-        await self._relays.set_ports(plan.relays, mesh.own)
+        await self._relays.set_ports(plan.relays, mesh.host_addresses)
         await self._proxy.set_endpoints(
-            [endpoint for endpoint in endpoints if endpoint.web], self._proxy_inputs, mesh.own, mesh.can_reach
+            [endpoint for endpoint in endpoints if endpoint.web],
+            self._proxy_inputs,
+            mesh.host_addresses,
+            mesh.can_reach,
         )
         await self._health_ports.set_ports(plan.health)
         await self._tear_down_idle_ingress()
@@ -178,9 +181,11 @@ class ClusterNetworkManager:
         local = network.node_addresses if network is not None and network.node_addresses else ()
         return IngressMesh(
             interface=network.options.interface if network is not None and local else "",
-            own=tuple(str(address.ip) for address in local),
-            here=frozenset(a for b in backends if b.node_id == node_id for a in backend_addresses(b)),
-            open=frozenset(a for b in backends if b.node_id in {node_id, *preserving} for a in backend_addresses(b)),
+            host_addresses=tuple(str(address.ip) for address in local),
+            local_tasks=frozenset(a for b in backends if b.node_id == node_id for a in backend_addresses(b)),
+            no_snat_tasks=frozenset(
+                a for b in backends if b.node_id in {node_id, *preserving} for a in backend_addresses(b)
+            ),
         )
 
 

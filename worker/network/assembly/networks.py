@@ -352,8 +352,8 @@ class LocalNetworks:
     def local_subnets(self) -> Sequence[str]:
         return [str(subnet) for network in self._catalog if not network.cluster for subnet in network.subnets]
 
-    async def ensure_network(self, network: Network, *, patient: bool = False) -> None:
-        await self._cluster.ensure_network(network, patient=patient)
+    async def ensure_network(self, network: Network, *, wait: bool = False) -> None:
+        await self._cluster.ensure_network(network, wait=wait)
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
         self._needed_networks = needed
@@ -407,7 +407,7 @@ class LocalNetworks:
             spec.ipam,
             options.enabled_ip_versions(spec),
             pools=[*self._settings.address_pools, *self._settings.ipv6_pools],
-            taken=self._catalog.subnets(),
+            used=self._catalog.subnets(),
             routed=routed,
         )
         return Network(id=hex_id(), created_at=now, updated_at=now, spec=spec, ipam=ipam)

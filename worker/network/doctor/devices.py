@@ -39,7 +39,7 @@ class DeviceChecks:
                 yield self._tunnel_check(network)
         yield Check(
             name="devices of this node",
-            wanted=self._expect_no_orphans,
+            desired=self._expect_no_orphans,
             read=self._find_orphans,
             repair=self._remove_orphans,
         )
@@ -48,7 +48,7 @@ class DeviceChecks:
         return Check(
             name=f"bridge {network.options.interface}",
             networks=frozenset({network.id}),
-            wanted=partial(_desired_bridge_facts, network),
+            desired=partial(_desired_bridge_facts, network),
             read=partial(_read_bridge, network),
             repair=partial(self._bridges.repair, network),
         )
@@ -57,7 +57,7 @@ class DeviceChecks:
         return Check(
             name=f"tunnel {overlays.tunnel_name(network)}",
             networks=frozenset({network.id}),
-            wanted=partial(self._desired_tunnel_facts, network),
+            desired=partial(self._desired_tunnel_facts, network),
             read=partial(_read_tunnel, network),
             repair=partial(self._bridges.repair, network),
         )
@@ -97,7 +97,7 @@ class DeviceChecks:
 
     async def _remove_orphans(self) -> None:
         for orphan in await self._threads.run(self._find_orphans):
-            await self._threads.run(partial(links.remove_link, orphan.what.split()[1]))
+            await self._threads.run(partial(links.remove_link, orphan.subject.split()[1]))
 
 
 def _may_have_devices(network: LiveNetwork) -> bool:
@@ -164,5 +164,5 @@ def _forwarding_facts(network: LiveNetwork, entries: ForwardingEntries) -> Facts
         f"forwarding entry of {mac} in {name}": f"to {host}" if host else "present on the tunnel but not on its bridge"
         for mac, host in entries.fdb.items()
     }
-    neighbors = {f"neighbor entry of {ip} in {name}": mac for ip, mac in entries.neighbours.items()}
+    neighbors = {f"neighbor entry of {ip} in {name}": mac for ip, mac in entries.neighbors.items()}
     return {Resource(network.name, subject): state for subject, state in (fdb | neighbors).items()}

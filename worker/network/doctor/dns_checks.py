@@ -37,8 +37,8 @@ class DnsChecks:
         if any(self._dns.resolver.is_serving(record.id) for record in self._sandboxes.all()):
             yield Check(
                 name="names in the resolver",
-                wanted=self._desired_sync_state,
-                ask=self._read_sync_state,
+                desired=self._desired_sync_state,
+                fetch=self._read_sync_state,
                 repair=self._dns.resolver.resend_records,
             )
         for record in self._sandboxes.all():
@@ -47,7 +47,7 @@ class DnsChecks:
                     name=f"names in container {record.spec.name}",
                     networks=frozenset({network.id}),
                     namespace=self._records.namespace_path(record.id),
-                    wanted=partial(self._desired_own_record, record, network, endpoint),
+                    desired=partial(self._desired_own_record, record, network, endpoint),
                     read=partial(_query_own_name, _own_record_resource(record, network, endpoint), endpoint, network),
                     repair=partial(self._dns.resolver.reopen_sockets, record.id),
                 )

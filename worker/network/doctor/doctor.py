@@ -129,15 +129,15 @@ class NetworkDoctor:
         return drift
 
     async def _compare_once(self, check: Check) -> tuple[Facts | NftTable | None, dict[Resource, str]]:
-        desired = check.wanted()
+        desired = check.desired()
         if desired is None:
             return None, {}
         self.comparison_count += 1
         try:
             if isinstance(desired, NftTable):
                 return desired, await self._compare_table(check, desired)
-            if check.ask is not None:
-                observed = await check.ask()
+            if check.fetch is not None:
+                observed = await check.fetch()
                 return desired, diff_facts(desired, observed) if observed is not None else {}
             return desired, diff_facts(
                 desired, await self._threads.run(partial(_run_in_check_namespace, check, check.read))

@@ -25,12 +25,12 @@ class EncryptionChecks:
         if (spec := self._wireguard.desired_device()) is not None:
             yield Check(
                 name=f"wireguard device {spec.name}",
-                wanted=self._desired_facts,
+                desired=self._desired_facts,
                 read=partial(_read_device, spec),
                 repair=self._repair,
             )
         if (guard := self._wireguard.desired_guard_table()) is not None:
-            yield Check(name=f"rules of table {guard[0]}", wanted=self._desired_table, repair=self._repair)
+            yield Check(name=f"rules of table {guard[0]}", desired=self._desired_table, repair=self._repair)
 
     def _desired_facts(self) -> Facts | None:
         spec = self._wireguard.desired_device()
@@ -65,7 +65,7 @@ def _device_facts(
         f"UDP port {config.port}",
         "with this node's key" if owned else "with a different key",
     )
-    peers = {f"peer {key} of {name}": f"set to allowed IPs {remote.allowed}" for key, remote in config.remotes.items()}
+    peers = {f"peer {key} of {name}": f"set to allowed IPs {remote.allowed}" for key, remote in config.peers.items()}
     local = {f"address {address} of {name}": PRESENT for address in addresses}
     facts = {f"device {name}": ", ".join(details), **local, **peers}
     return {Resource("", subject): state for subject, state in facts.items()}

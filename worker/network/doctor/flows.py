@@ -47,7 +47,7 @@ class FlowChecks:
         return Check(
             name=f"flows of {owner}",
             namespace=path,
-            wanted=self._expect_no_flows,
+            desired=self._expect_no_flows,
             read=partial(self._read_stale_flows, owner),
             repair=partial(self._delete_stale_flows, path),
         )

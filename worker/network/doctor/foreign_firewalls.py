@@ -90,7 +90,7 @@ class ForeignFirewallChecks:
                 yield Check(
                     name=f"other firewalls on {network.options.interface}",
                     networks=frozenset({network.id}),
-                    wanted=dict,
+                    desired=dict,
                     read=partial(_read_blocking_facts, network.name, network.rules),
                     repair=_skip_repair,
                     automatic=False,

@@ -37,7 +37,7 @@ class InterfaceChecks:
                 yield self._container_side_check(record)
         yield Check(
             name="namespaces of this node",
-            wanted=dict,
+            desired=dict,
             read=self._find_orphans,
             repair=self._remove_orphans,
             automatic=False,
@@ -47,7 +47,7 @@ class InterfaceChecks:
         return Check(
             name=f"ports of container {record.spec.name}",
             networks=_network_ids(record),
-            wanted=partial(self._desired_ports, record.id),
+            desired=partial(self._desired_ports, record.id),
             read=partial(self._read_ports, record),
             repair=partial(self._sandboxes.repair, record.id),
         )
@@ -56,7 +56,7 @@ class InterfaceChecks:
         return Check(
             name=f"interfaces of container {record.spec.name}",
             networks=_network_ids(record),
-            wanted=partial(self._desired_interfaces, record.id),
+            desired=partial(self._desired_interfaces, record.id),
             read=partial(self._read_interfaces, record),
             repair=partial(self._sandboxes.repair, record.id),
             automatic=False,
@@ -140,7 +140,7 @@ class InterfaceChecks:
 
     async def _remove_orphans(self) -> None:
         for orphan in await self._threads.run(self._find_orphans):
-            path = self._records.namespace_path(orphan.what.split()[1])
+            path = self._records.namespace_path(orphan.subject.split()[1])
             await self._threads.run(partial(plumbing.close_sandbox, path, []))
 
 

@@ -17,8 +17,8 @@ from worker.network.services.ingress import IngressPorts
 from worker.network.services.vips import VipBalancer
 
 
-def _return_path_facts(resource: Resource, *, right: bool) -> Facts:
-    return {resource: "installed" if right else "missing"} if return_path.is_supported() else {}
+def _return_path_facts(resource: Resource, *, installed: bool) -> Facts:
+    return {resource: "installed" if installed else "missing"} if return_path.is_supported() else {}
 
 
 class RuleChecks:
@@ -45,11 +45,11 @@ class RuleChecks:
         self._sandboxes = sandboxes
 
     def checks(self) -> Iterator[Check]:
-        yield Check(name=f"table {self._table}", wanted=self._desired_host_table, repair=self.rebuild)
-        yield Check(name="table of service ports", wanted=self._ingress.desired_table, repair=self._ingress.repair)
+        yield Check(name=f"table {self._table}", desired=self._desired_host_table, repair=self.rebuild)
+        yield Check(name="table of service ports", desired=self._ingress.desired_table, repair=self._ingress.repair)
         yield Check(
             name="table of anti-spoofing rules",
-            wanted=self._anti_spoofing.desired_table,
+            desired=self._anti_spoofing.desired_table,
             repair=self._anti_spoofing.repair,
         )
         yield from self._return_path_checks()
@@ -59,7 +59,7 @@ class RuleChecks:
                 name=f"service VIPs of container {record.spec.name}",
                 networks=frozenset(endpoint.network_id for endpoint in record.endpoints),
                 namespace=path,
-                wanted=partial(self._vips.desired_table, container_id, f"container {record.spec.name}"),
+                desired=partial(self._vips.desired_table, container_id, f"container {record.spec.name}"),
                 repair=partial(self._vips.repair, container_id),
             )
 
@@ -67,12 +67,12 @@ class RuleChecks:
         for record, path, interface in self._sandboxes.ingress_sandboxes():
             resource = Resource("", f"the ingress return path of container {record.spec.name}")
             yield Check(
-                name=resource.what,
+                name=resource.subject,
                 networks=frozenset(endpoint.network_id for endpoint in record.endpoints),
                 namespace=path,
-                wanted=partial(_return_path_facts, resource, right=True),
+                desired=partial(_return_path_facts, resource, installed=True),
                 read=lambda resource=resource, interface=interface: _return_path_facts(  # type: ignore[misc]
-                    resource, right=return_path.is_installed(interface)
+                    resource, installed=return_path.is_installed(interface)
                 ),
                 repair=partial(self._sandboxes.install_return_path, record),
             )

@@ -71,7 +71,7 @@ def parse_listing(listing: str, table: NftTable) -> dict[Resource, str]:
 
 
 def _describe_table(table: NftTable) -> str:
-    return f"table {table.name}" + (f" of {table.place}" if table.place else "")
+    return f"table {table.name}" + (f" of {table.owner}" if table.owner else "")
 
 
 def _logical_lines(listing: str) -> Iterator[str]:

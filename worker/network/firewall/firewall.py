@@ -202,8 +202,8 @@ class Firewall:
             self._nft.apply(script)
             self._listening_ports = frozenset(ports)
 
-    def update_forwards(self, withdrawn: Iterable[PortForward], published: Iterable[PortForward]) -> None:
-        script = port_elements(self._name, withdrawn, "delete") + port_elements(self._name, published)
+    def update_forwards(self, removed: Iterable[PortForward], added: Iterable[PortForward]) -> None:
+        script = port_elements(self._name, removed, "delete") + port_elements(self._name, added)
         if script:
             self._nft.apply(script)
 

@@ -34,14 +34,14 @@ class NamespaceThreads:
         self._serial_pool = ThreadPoolExecutor(1, thread_name_prefix="netns-line")
 
     async def run(
-        self, function: Callable[[], T], undo: Callable[[T], None] = lambda _: None, *, in_line: bool = False
+        self, function: Callable[[], T], undo: Callable[[T], None] = lambda _: None, *, serial: bool = False
     ) -> T:
         """Run `function` in a thread. If the caller is canceled, still wait for it to finish and pass its result to `undo`.
 
         `serial` runs it on a single shared thread. Use this for many short system calls that wait only for the kernel's RTNL
         lock: parallel threads would hand over the GIL on every call, which costs more than the calls themselves.
         """
-        future = asyncio.get_running_loop().run_in_executor(self._serial_pool if in_line else self._pool, function)
+        future = asyncio.get_running_loop().run_in_executor(self._serial_pool if serial else self._pool, function)
         try:
             return await asyncio.shield(future)
         except asyncio.CancelledError:

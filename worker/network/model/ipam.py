@@ -24,16 +24,16 @@ class AddressPool:
         self.subnet = ip_network(config.subnet)
         self.gateway = ip_address(config.gateway) if config.gateway else None
         self.range = ip_network(config.ip_range) if config.ip_range else self.subnet
-        self.taken = {int(ip_address(text)) for text in config.auxiliary_addresses.values()}
+        self.allocated = {int(ip_address(text)) for text in config.auxiliary_addresses.values()}
         if self.gateway:
-            self.taken.add(int(self.gateway))
-        self.taken.update(_reserved_addresses(self.subnet))
+            self.allocated.add(int(self.gateway))
+        self.allocated.update(_reserved_addresses(self.subnet))
         self._next = int(self.range.network_address)
 
     def allocate(self) -> Interface | None:
         """Allocate the lowest free address in the range, or return None if the range is exhausted."""
         last = int(self.range.broadcast_address)
-        while self._next in self.taken:
+        while self._next in self.allocated:
             self._next += 1
         if self._next > last:
             return None
@@ -41,17 +41,17 @@ class AddressPool:
 
     def allocate_specific(self, address: Address) -> Interface:
         """Allocate a specific address, which must be in the subnet but may be outside the range. Raises Forbidden if it is in use."""
-        if int(address) in self.taken:
+        if int(address) in self.allocated:
             raise Forbidden(f"Address already in use: {address}")
         return self._mark_allocated(int(address))
 
     def release(self, address: Address) -> None:
-        self.taken.discard(int(address))
+        self.allocated.discard(int(address))
         if int(self.range.network_address) <= int(address) < self._next:
             self._next = int(address)
 
     def _mark_allocated(self, number: int) -> Interface:
-        self.taken.add(number)
+        self.allocated.add(number)
         address = ip_address(number) if self.subnet.version == 4 else ip_address(number.to_bytes(16, "big"))
         return ip_interface((address, self.subnet.prefixlen))
 
@@ -105,7 +105,7 @@ def resolve_ipam(
     versions: Collection[int],
     *,
     pools: Sequence[str],
-    taken: Iterable[Subnet],
+    used: Iterable[Subnet],
     routed: Iterable[Subnet],
 ) -> IPAM:
     """Validate the requested IPAM config and complete it, so that each IP version has a subnet and each subnet has a gateway.
@@ -118,7 +118,7 @@ def resolve_ipam(
         raise Unsupported(f"IPAM driver {spec.driver!r} is not supported: use 'default'")
     if spec.options:
         raise Unsupported(f"IPAM option {next(iter(spec.options))!r} is not supported")
-    others = list(taken)
+    others = list(used)
     chosen: list[IPAMPool] = []
     for config in spec.config:
         if not config.subnet:

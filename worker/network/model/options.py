@@ -69,7 +69,7 @@ def parse_bridge_options(network: Network) -> BridgeOptions:
         spoofing=not overlay and _parse_bool_option(options, SPOOFING, False),
         host_binding=_parse_ipv4_option(options, HOST_BINDING),
         mtu=configured_mtu(options) or (OVERLAY_MTU if overlay else BRIDGE_MTU),
-        prefix=validate_interface_name(options.get(INTERFACE_PREFIX) or "eth", longest=12),
+        prefix=validate_interface_name(options.get(INTERFACE_PREFIX) or "eth", max_length=12),
     )
 
 
@@ -119,10 +119,10 @@ def enabled_ip_versions(spec: NetworkSpec) -> set[int]:
     return versions
 
 
-def validate_interface_name(name: str, longest: int = 15) -> str:
-    if len(name) > longest or not _INTERFACE.fullmatch(name):
+def validate_interface_name(name: str, max_length: int = 15) -> str:
+    if len(name) > max_length or not _INTERFACE.fullmatch(name):
         raise InvalidArgument(
-            f"invalid interface name {name!r}: must be at most {longest} characters from a-z, A-Z, 0-9, '_', '.' and '-'"
+            f"invalid interface name {name!r}: must be at most {max_length} characters from a-z, A-Z, 0-9, '_', '.' and '-'"
         )
     return name
 

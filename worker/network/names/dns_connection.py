@@ -36,17 +36,17 @@ class ResolverConnection:
         self._sent_count += 1
         self._send_queue.put_nowait((encode_frame(message), sockets))
 
-    async def sync(self, *, sums: bool = False) -> dict[str, int]:
+    async def sync(self, *, checksums: bool = False) -> dict[str, int]:
         """Wait until the resolver has processed all earlier messages or the connection closes. Raises TimeoutError.
 
         If `checksums` is set, return the checksum of each network's records.
         """
-        if self._closed or (self._acked_count == self._sent_count and not sums):
+        if self._closed or (self._acked_count == self._sent_count and not checksums):
             return {}
         done: asyncio.Future[dict[str, int]] = asyncio.get_running_loop().create_future()
         number = self._sent_count + 1
         self._pending_syncs[number] = done
-        self.send({"do": "sync", "number": number, "sums": sums})
+        self.send({"do": "sync", "number": number, "sums": checksums})
         async with asyncio.timeout(RESOLVER_TIMEOUT):
             return await done
 

@@ -50,7 +50,7 @@ class ResolverCallbacks(msgspec.Struct, frozen=True):
     `activate_vips` makes VIPs reachable from a sandbox. `reopen` opens new DNS sockets in one, or returns None if it was deleted.
     """
 
-    use: Callable[[str, Sequence[str]], Awaitable[None]]
+    activate_vips: Callable[[str, Sequence[str]], Awaitable[None]]
     reopen: Callable[[str], Awaitable[DnsSockets | None]]
 
 
@@ -137,7 +137,7 @@ class ResolverSupervisor:
         if connection is None or self._using_adopted_records:
             return None
         try:
-            return await connection.sync(sums=True)
+            return await connection.sync(checksums=True)
         except TimeoutError:
             return {}
 
@@ -265,7 +265,7 @@ class ResolverSupervisor:
         self.replace_adopted_records()
 
     async def _activate_vips(self, connection: ResolverConnection, id: str, vips: Sequence[str]) -> None:
-        await self._callbacks.use(id, vips)
+        await self._callbacks.activate_vips(id, vips)
         connection.send({"do": "ready", "id": id, "vips": [*vips]})
 
     async def _resend_sandbox(self, id: str) -> None:

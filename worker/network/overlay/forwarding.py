@@ -32,36 +32,36 @@ class ForwardingEntries(msgspec.Struct, frozen=True):
     """Holds a tunnel's entries. `fdb` maps MAC addresses to hosts, and `neighbors` maps IP addresses to MAC addresses."""
 
     fdb: dict[str, str] = {}
-    neighbours: dict[str, str] = {}
+    neighbors: dict[str, str] = {}
 
 
 def desired_entries(peers: Iterable[Peer]) -> ForwardingEntries:
     """Compute the entries for the peers. As for local endpoints, the MAC address is derived from the first IP address, IPv4 first."""
-    fdb, neighbours = {}, {}
+    fdb, neighbors = {}, {}
     for peer in peers:
         if not peer.addresses:
             continue
         mac = _derive_mac(min(peer.addresses, key=_family) if len(peer.addresses) > 1 else peer.addresses[0])
         fdb[mac] = peer.host
         for address in peer.addresses:
-            neighbours[address] = mac
-    return ForwardingEntries(fdb, neighbours)
+            neighbors[address] = mac
+    return ForwardingEntries(fdb, neighbors)
 
 
 def add_messages(index: int, before: ForwardingEntries, after: ForwardingEntries) -> list[Message]:
     """Return idempotent messages that add new and changed entries to the tunnel with this `index`."""
     fdb = (_new_fdb_entry(index, mac, host) for mac, host in after.fdb.items() if before.fdb.get(mac) != host)
-    neighbours = (
-        _new_neighbor(index, ip, mac) for ip, mac in after.neighbours.items() if before.neighbours.get(ip) != mac
+    neighbors = (
+        _new_neighbor(index, ip, mac) for ip, mac in after.neighbors.items() if before.neighbors.get(ip) != mac
     )
-    return [*fdb, *neighbours]
+    return [*fdb, *neighbors]
 
 
 def delete_messages(index: int, before: ForwardingEntries, after: ForwardingEntries) -> list[Message]:
     """Return messages that delete obsolete entries. Some of those may already be missing."""
     return [
         *(m for mac in before.fdb.keys() - after.fdb.keys() for m in _delete_fdb_entry(index, mac)),
-        *(delete_neighbor(index, ip) for ip in before.neighbours.keys() - after.neighbours.keys()),
+        *(delete_neighbor(index, ip) for ip in before.neighbors.keys() - after.neighbors.keys()),
     ]
 
 
@@ -80,12 +80,12 @@ def read_entries(sock: NetlinkSocket, index: int) -> ForwardingEntries:
         elif flags & _MASTER or not flags & _SELF:
             bridged.add(mac)
     fdb = {mac: host if mac in bridged else "" for mac, host in hosts.items()}
-    neighbours = {}
+    neighbors = {}
     for family in (socket.AF_INET, socket.AF_INET6):
         for _, attrs in _dump_static_entries(sock, family, index):
             if _LLADDR in attrs:
-                neighbours[str(ip_address(attrs[_DST]))] = attrs[_LLADDR].hex(":")
-    return ForwardingEntries(fdb, neighbours)
+                neighbors[str(ip_address(attrs[_DST]))] = attrs[_LLADDR].hex(":")
+    return ForwardingEntries(fdb, neighbors)
 
 
 def _dump_static_entries(sock: NetlinkSocket, family: int, index: int) -> Iterator[tuple[int, dict[int, bytes]]]:

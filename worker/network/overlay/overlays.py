@@ -84,7 +84,9 @@ class Overlays:
 
     def nodes_preserving_client_ip(self) -> frozenset[str]:
         """Return the IDs of the nodes whose tasks can see the real client IP on published ports."""
-        return frozenset(peer.node_id for peers in (self._peers or {}).values() for peer in peers if peer.shows_clients)
+        return frozenset(
+            peer.node_id for peers in (self._peers or {}).values() for peer in peers if peer.preserves_client_ip
+        )
 
     def peer_addresses(self) -> set[str]:
         return {address for peers in (self._peers or {}).values() for peer in peers for address in peer.addresses}

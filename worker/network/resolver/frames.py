@@ -30,12 +30,12 @@ class FrameReader:
 
     def __init__(self) -> None:
         self._data = bytearray()
-        self.files: list[int] = []
+        self.fds: list[int] = []
 
     def read(self, sock: socket.socket) -> bool:
         """Read the available data. Return False at EOF. Raises BlockingIOError or OSError."""
         data, fds, _, _ = socket.recv_fds(sock, _READ_SIZE, _MAX_FDS_PER_READ)
-        self.files += fds
+        self.fds += fds
         self._data += data
         return bool(data)
 
@@ -53,10 +53,10 @@ class FrameReader:
 
     def pop_fds(self, count: int) -> list[int]:
         """Remove and return the `count` descriptors of a message. They arrive with its first byte."""
-        fds, self.files = self.files[:count], self.files[count:]
+        fds, self.fds = self.fds[:count], self.fds[count:]
         return fds
 
     def close(self) -> None:
-        for fd in self.files:
+        for fd in self.fds:
             os.close(fd)
-        self.files = []
+        self.fds = []

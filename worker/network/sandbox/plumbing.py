@@ -47,7 +47,7 @@ class DefaultRoute(msgspec.Struct, frozen=True):
 
 
 def open_sandbox(
-    path: Path, specs: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute], *, dns: bool, users: str = ""
+    path: Path, specs: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute], *, dns: bool, user_namespace: str = ""
 ) -> DnsSockets | None:
     """Create and pin the namespace and add its interfaces. If `dns` is set, also open and return the resolver's sockets."""
 
@@ -56,7 +56,7 @@ def open_sandbox(
         sock.send(rtnl.set_up(_LOOPBACK_INDEX))
         return sock, DnsSockets.open_in_current_namespace() if dns else None
 
-    sock, sockets = namespaces.create(path, set_up_namespace, users)
+    sock, sockets = namespaces.create(path, set_up_namespace, user_namespace)
     with sock:
         try:
             _add_interfaces(path, sock, specs, routes)

@@ -314,10 +314,12 @@ class Sandboxes:
             )
             path = self._records.namespace_path(record.id)
             self._anti_spoofing.add(self.anti_spoofing_endpoints(record))
-            dns, users = self._dns.needs_resolver(record), record.spec.users
-            build = partial(plumbing.open_sandbox, path, specs, self._default_routes(record), dns=dns, users=users)
+            dns, users = self._dns.needs_resolver(record), record.spec.user_namespace
+            build = partial(
+                plumbing.open_sandbox, path, specs, self._default_routes(record), dns=dns, user_namespace=users
+            )
             # nft and subprocesses block, so they must stay off the serial thread.
-            sockets = await self._threads.run(build, undo=_close_dns_sockets, in_line=not (dns or users))
+            sockets = await self._threads.run(build, undo=_close_dns_sockets, serial=not (dns or users))
             await self._dns.open(record, sockets)
             await self.install_return_path(record)
         await self._publisher.retarget(record.ports, {}, self._forward_targets(record))

@@ -68,13 +68,15 @@ class IngressMesh(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     interface: str = ""
-    own: tuple[str, ...] = ()
-    here: frozenset[str] = frozenset()
-    open: frozenset[str] = frozenset()
+    host_addresses: tuple[str, ...] = ()
+    local_tasks: frozenset[str] = frozenset()
+    no_snat_tasks: frozenset[str] = frozenset()
 
     def can_reach(self, address: str) -> bool:
         """Return whether the task is reachable. A remote task requires this host to have an ingress address of the same IP version."""
-        return address in self.here or any(_ip_version(host_ip) == _ip_version(address) for host_ip in self.own)
+        return address in self.local_tasks or any(
+            _ip_version(host_ip) == _ip_version(address) for host_ip in self.host_addresses
+        )
 
 
 def snat_update_script(table: str, before: IngressMesh, after: IngressMesh) -> str:
@@ -85,13 +87,13 @@ def snat_update_script(table: str, before: IngressMesh, after: IngressMesh) -> s
     """
     lines = []
     for version in (4, 6):
-        old, new = ({a for a in mesh.open if _ip_version(a) == version} for mesh in (before, after))
+        old, new = ({a for a in mesh.no_snat_tasks if _ip_version(a) == version} for mesh in (before, after))
         for verb, addresses in (("delete", old - new), ("add", new - old)):
             if addresses:
                 lines.append(f"{verb} element inet {table} open{version} {{ {', '.join(sorted(addresses))} }}")
-    if (before.interface, before.own) != (after.interface, after.own):
+    if (before.interface, before.host_addresses) != (after.interface, after.host_addresses):
         lines.append(f"flush chain inet {table} postrouting")
-        for host_ip in after.own:
+        for host_ip in after.host_addresses:
             family = "ip" if _ip_version(host_ip) == 4 else "ip6"
             match = f'oifname "{after.interface}" ct status dnat {family} daddr != @open{_ip_version(host_ip)}'
             lines.append(f"add rule inet {table} postrouting {match} snat {family} to {host_ip}")

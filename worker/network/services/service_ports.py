@@ -30,7 +30,7 @@ class HealthPortStatus(msgspec.Struct, frozen=True):
 class PublishedPorts(msgspec.Struct, frozen=True):
     """Groups ports by mechanism: `frontends` use nftables, `relays` the PROXY protocol relay, and `health` are health ports."""
 
-    fronts: dict[Frontend, Backends] = {}
+    frontends: dict[Frontend, Backends] = {}
     relays: dict[int, RelayedPort] = {}
     health: dict[int, HealthPortStatus] = {}
 
@@ -49,8 +49,8 @@ def _add_port(plan: PublishedPorts, endpoint: ServiceEndpoint, port: PortConfig,
     ready = [backend for backend in endpoint.backends if backend.ready]
     targets = sorted(address for backend in ready for address in backend_addresses(backend) if mesh.can_reach(address))
     if port.policy == "local":
-        targets = [address for address in targets if address in mesh.here]
-        local = sum(backend.address in mesh.here for backend in ready)
+        targets = [address for address in targets if address in mesh.local_tasks]
+        local = sum(backend.address in mesh.local_tasks for backend in ready)
         if port.health_port:
             plan.health[port.health_port] = HealthPortStatus(endpoint.service_id, endpoint.service_name, local)
     if port.proxy_protocol:
@@ -58,7 +58,7 @@ def _add_port(plan: PublishedPorts, endpoint: ServiceEndpoint, port: PortConfig,
         plan.relays[port.published_port] = RelayedPort(port.proxy_protocol, backends)
     else:
         frontend = balance.port_frontend(port.protocol, port.published_port)
-        plan.fronts[frontend] = tuple(f"{address} . {port.target_port}" for address in targets)
+        plan.frontends[frontend] = tuple(f"{address} . {port.target_port}" for address in targets)
 
 
 def backend_addresses(backend: Backend) -> Iterator[str]:

@@ -36,7 +36,7 @@ class _SandboxVips(msgspec.Struct):
 
     path: Path
     networks: Sequence[str]
-    shown: BackendsByFrontend | None
+    applied: BackendsByFrontend | None
     has_table: bool = False
     used: set[Frontend] = msgspec.field(default_factory=set)
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
@@ -88,13 +88,13 @@ class VipBalancer:
     def desired_table(self, container_id: str, location: str) -> NftTable | None:
         """Return the sandbox's desired table, or None if it has no VIPs or an update is pending."""
         client = self._clients.get(container_id)
-        if client is None or not client.shown or client.lock.locked() or self._is_stale(client):
+        if client is None or not client.applied or client.lock.locked() or self._is_stale(client):
             return None
-        return NftTable(TABLE, _full_script(client.shown), location)
+        return NftTable(TABLE, _full_script(client.applied), location)
 
     async def repair(self, container_id: str) -> None:
         if client := self._clients.get(container_id):
-            client.has_table, client.shown = False, None
+            client.has_table, client.applied = False, None
             await self._sync_all([client])
 
     async def run(self) -> None:
@@ -119,10 +119,10 @@ class VipBalancer:
         return merged
 
     def _is_stale(self, client: _SandboxVips) -> bool:
-        return self._desired is not None and client.shown != self._desired_frontends(client)
+        return self._desired is not None and client.applied != self._desired_frontends(client)
 
     def _is_urgent(self, client: _SandboxVips) -> bool:
-        applied = client.shown or {}
+        applied = client.applied or {}
         return any(applied.get(front) != self._desired_backends(client, front) for front in client.used)
 
     async def _sync_all(self, clients: Sequence[_SandboxVips]) -> None:
@@ -134,13 +134,13 @@ class VipBalancer:
             if self._is_stale(client):
                 desired = self._desired_frontends(client)
                 await self._apply(client, desired)
-                client.shown, client.has_table = desired, True
+                client.applied, client.has_table = desired, True
 
     async def _apply(self, client: _SandboxVips, desired: BackendsByFrontend) -> None:
         """Apply the difference. If that fails, for example because a privileged container changed its rules, rebuild the table."""
-        before = client.shown or {}
+        before = client.applied or {}
         rebuild = balance.recreate_script(TABLE, _full_script(desired))
-        fresh = _full_script(desired) if client.shown is not None else rebuild
+        fresh = _full_script(desired) if client.applied is not None else rebuild
         change = balance.update_script(TABLE, before, desired) if client.has_table else fresh
         removed = balance.removed_addresses(before, desired)
         try:

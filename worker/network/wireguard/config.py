@@ -24,7 +24,7 @@ class WireGuardPeer(msgspec.Struct, frozen=True):
     host: str = ""
     port: int = 0
     allowed: str = ""
-    alive: int = 0
+    keepalive: int = 0
 
 
 class WireGuardConfig(msgspec.Struct, frozen=True):
@@ -32,10 +32,10 @@ class WireGuardConfig(msgspec.Struct, frozen=True):
 
     private: bytes
     port: int
-    remotes: dict[str, WireGuardPeer]
+    peers: dict[str, WireGuardPeer]
 
     def __repr__(self) -> str:
-        return f"WireGuardConfig(port={self.port}, peers={self.remotes!r})"
+        return f"WireGuardConfig(port={self.port}, peers={self.peers!r})"
 
 
 class WireGuardChanges(msgspec.Struct, frozen=True):
@@ -57,8 +57,8 @@ def diff_configs(before: WireGuardConfig, after: WireGuardConfig) -> WireGuardCh
     return WireGuardChanges(
         private=after.private if after.private != before.private else b"",
         port=after.port if after.port != before.port else 0,
-        set={key: remote for key, remote in after.remotes.items() if before.remotes.get(key) != remote},
-        remove=tuple(key for key in before.remotes if key not in after.remotes),
+        set={key: remote for key, remote in after.peers.items() if before.peers.get(key) != remote},
+        remove=tuple(key for key in before.peers if key not in after.peers),
     )
 
 

@@ -37,7 +37,7 @@ class AppliedDevice(msgspec.Struct, frozen=True):
 
     index: int
     pid: int
-    wanted: DeviceSpec
+    spec: DeviceSpec
 
 
 class ObservedDevice(msgspec.Struct, frozen=True):
@@ -55,10 +55,10 @@ def sync_device(spec: DeviceSpec, applied: AppliedDevice | None) -> AppliedDevic
     """
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, spec.name) or _create_link(sock, spec.name)
-        if applied and (applied.index, applied.wanted) == (link.index, spec):
+        if applied and (applied.index, applied.spec) == (link.index, spec):
             return applied
         fresh = link.kind == _TUN and userspace.ensure_running(spec.name, spec.log)
-        current = applied.wanted.config if applied and applied.index == link.index and not fresh else _read_config(link)
+        current = applied.spec.config if applied and applied.index == link.index and not fresh else _read_config(link)
         changes = diff_configs(current, spec.config)
         if changes.port:
             _check_port(changes.port)

@@ -98,7 +98,7 @@ def _encode_peer(key: str, remote: WireGuardPeer) -> bytes:
         attribute(_PUBLIC_KEY, base64.b64decode(key)),
         u32(_PEER_FLAGS, _REPLACE_ALLOWED),
         attribute(_ENDPOINT, _encode_sockaddr(remote.host, remote.port)),
-        attribute(_KEEPALIVE, struct.pack("=H", remote.alive)),
+        attribute(_KEEPALIVE, struct.pack("=H", remote.keepalive)),
         nested(
             _ALLOWED,
             nested(

@@ -37,8 +37,8 @@ class KeyringStore:
             Keyring(
                 node_id=self._node_id(),
                 current=keys.make_key_pair(_random_key_bytes()),
-                since=_now(),
-                asked=self._rotation_count,
+                activated_at=_now(),
+                rotation_count=self._rotation_count,
             )
         )
 

@@ -46,11 +46,11 @@ class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     node_id: str
     current: KeyPair
-    since: float
+    activated_at: float = msgspec.field(name="since")
     next: KeyPair | None = None
-    told_at: float = 0.0
+    announced_at: float = msgspec.field(name="told_at", default=0.0)
     previous: str = ""
-    asked: int = -1
+    rotation_count: int = msgspec.field(name="asked", default=-1)
 
 
 def make_key_pair(random: bytes) -> KeyPair:
@@ -79,38 +79,40 @@ def own_addresses(ring: Keyring) -> list[IPv6Address]:
 
 
 def add_next_key(ring: Keyring, private: bytes) -> Keyring:
-    return ring if ring.next else replace(ring, next=make_key_pair(private), told_at=0.0)
+    return ring if ring.next else replace(ring, next=make_key_pair(private), announced_at=0.0)
 
 
 def rotate(ring: Keyring, count: int, generate: Callable[[], bytes]) -> Keyring:
     """Add a next key if `count`, the count of user-requested rotations, has changed. The first count seen is only recorded."""
-    if count == ring.asked:
+    if count == ring.rotation_count:
         return ring
-    return replace(add_next_key(ring, generate()) if ring.asked >= 0 else ring, asked=count)
+    return replace(add_next_key(ring, generate()) if ring.rotation_count >= 0 else ring, rotation_count=count)
 
 
 def mark_announced(ring: Keyring, description: WireGuard | None, now: float) -> Keyring:
     """Start the grace period if `description` has the next key. Each session restarts it, as an earlier report may be lost."""
     if not ring.next or description is None or description.next_key != ring.next.public:
         return ring
-    return replace(ring, told_at=now)
+    return replace(ring, announced_at=now)
 
 
 def advance(ring: Keyring, now: float, rank: int, generate: Callable[[], bytes]) -> Keyring:
     """Apply the transitions that are due at `now`. `rank` is the number of peer nodes that switch keys before this one."""
-    if ring.next and ring.told_at and now >= ring.told_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank:
-        ring = replace(ring, current=ring.next, since=now, next=None, told_at=0.0, previous=ring.current.public)
-    if ring.previous and now >= ring.since + OLD_ADDRESS_LIFETIME:
+    if ring.next and ring.announced_at and now >= ring.announced_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank:
+        ring = replace(
+            ring, current=ring.next, activated_at=now, next=None, announced_at=0.0, previous=ring.current.public
+        )
+    if ring.previous and now >= ring.activated_at + OLD_ADDRESS_LIFETIME:
         ring = replace(ring, previous="")
-    if now >= ring.since + KEY_LIFETIME:
+    if now >= ring.activated_at + KEY_LIFETIME:
         ring = add_next_key(ring, generate())
     return ring
 
 
 def next_due_time(ring: Keyring, rank: int) -> float:
-    deadlines = [ring.since + KEY_LIFETIME] if not ring.next else []
-    if ring.next and ring.told_at:
-        deadlines.append(ring.told_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank)
+    deadlines = [ring.activated_at + KEY_LIFETIME] if not ring.next else []
+    if ring.next and ring.announced_at:
+        deadlines.append(ring.announced_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank)
     if ring.previous:
-        deadlines.append(ring.since + OLD_ADDRESS_LIFETIME)
+        deadlines.append(ring.activated_at + OLD_ADDRESS_LIFETIME)
     return min(deadlines, default=float("inf"))

@@ -105,7 +105,7 @@ class WireGuardTunnel:
         async with self._lock:
             await self._update_mtu()
             await self._sync_guard_table()
-            previous = self._applied.wanted.config.remotes if self._applied else {}
+            previous = self._applied.spec.config.peers if self._applied else {}
             await self._sync_device({**previous, **self._peers})
 
     async def release(self, network: LiveNetwork) -> None:
@@ -202,6 +202,6 @@ class WireGuardTunnel:
 
     async def _is_device_current(self) -> bool:
         applied, ring = self._applied, self.keychain.ring
-        if applied is None or not self._cache_valid or applied.wanted.addresses != tuple(keys.own_addresses(ring)):
+        if applied is None or not self._cache_valid or applied.spec.addresses != tuple(keys.own_addresses(ring)):
             return False
-        return await self._threads.run(partial(device.poll_index, applied.wanted)) == applied.index
+        return await self._threads.run(partial(device.poll_index, applied.spec)) == applied.index

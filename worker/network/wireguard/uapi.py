@@ -36,7 +36,7 @@ def _change_lines(changes: WireGuardChanges) -> Iterator[str]:
     for key, remote in changes.set.items():
         host = f"[{remote.host}]" if ":" in remote.host else remote.host
         yield from (f"public_key={_key_to_hex(key)}", f"endpoint={host}:{remote.port}")
-        yield f"persistent_keepalive_interval={remote.alive}"
+        yield f"persistent_keepalive_interval={remote.keepalive}"
         yield from ("replace_allowed_ips=true", f"allowed_ip={remote.allowed}/128")
 
 
@@ -58,7 +58,7 @@ def parse_config(text: str) -> WireGuardConfig:
                 host, _, remote_port = value.rpartition(":")
                 remotes[key] = replace(remotes[key], host=host.strip("[]"), port=int(remote_port))
             case "persistent_keepalive_interval":
-                remotes[key] = replace(remotes[key], alive=int(value))
+                remotes[key] = replace(remotes[key], keepalive=int(value))
             case "allowed_ip":
                 remotes[key] = replace(remotes[key], allowed=value.removesuffix("/128"))
     return WireGuardConfig(private, port, remotes)

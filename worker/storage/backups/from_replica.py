@@ -92,7 +92,7 @@ class ReplicaBackups:
             spec = msgspec.json.decode(await request.read(), type=ReplicaBackupRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid backup request: {error}") from None
-        return await http.stream_response(request, self._stream_backup(name, spec, peer.node_id), whole=True)
+        return await http.stream_response(request, self._stream_backup(name, spec, peer.node_id), must_complete=True)
 
     def _assigned_target(self, name: str) -> Target:
         """Return a target that the managers assigned to this node. Raises NotFound."""

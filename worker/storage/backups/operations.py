@@ -145,13 +145,15 @@ class BackupOperations:
                 log.info("no usable replica, backing up the volume on its primary", volume=name, reason=error.message)
         yield _progress_message(name, "Copying")
         async with stage_volume(self._engine, name, self.backup_hooks) as staged:
-            if staged.held:
-                containers = "1 container" if staged.held == 1 else f"{staged.held} containers"
-                yield _progress_message(name, f"Copied, {containers} paused for {staged.seconds:.1f} s")
+            if staged.frozen_containers:
+                containers = (
+                    "1 container" if staged.frozen_containers == 1 else f"{staged.frozen_containers} containers"
+                )
+                yield _progress_message(name, f"Copied, {containers} paused for {staged.frozen_seconds:.1f} s")
             # Staged files are new, so their inodes and ctimes are meaningless. --force makes restic read them all; it still
             # uploads only new data.
             options = "--force", *(("--tag", tag) if tag else ())
-            async with aclosing(self.back_up_directory(name, staged.folder, target, *options)) as messages:
+            async with aclosing(self.back_up_directory(name, staged.directory, target, *options)) as messages:
                 async for message in messages:
                     yield message
 
@@ -159,7 +161,7 @@ class BackupOperations:
         """Back up `directory`, which must not change during the call. `options` are passed to `restic backup`."""
         restic, summary = self._restic(target), dict[str, Any]()
         arguments = "backup", *options, f"{VOLUMES_ROOT}/{name}"
-        async with aclosing(restic.stream_json(*arguments, name=name, folder=directory)) as documents:
+        async with aclosing(restic.stream_json(*arguments, name=name, directory=directory)) as documents:
             async for document in documents:
                 if document["message_type"] == "status":
                     yield _progress_message(
@@ -198,9 +200,9 @@ class BackupOperations:
         """
         keyed = replace(target, key=key or target.key or generate_repository_key())
         try:
-            await self._verify_repository(keyed, known=bool(key or target.key))
+            await self._verify_repository(keyed, has_key=bool(key or target.key))
         except NotFound as error:
-            if target.begun:
+            if target.initialized:
                 raise NotFound(
                     f"{error.message}. The repository existed before: check that its disk is mounted, or run `shoal "
                     f"volume target rm {target.name}` to start over"
@@ -210,18 +212,18 @@ class BackupOperations:
             return self._mark_initialized(keyed), not key and target.name == target.repository
         return self._mark_initialized(keyed), False
 
-    async def _verify_repository(self, target: Target, *, known: bool) -> None:
+    async def _verify_repository(self, target: Target, *, has_key: bool) -> None:
         """Raise NotFound if the repository does not exist, or Forbidden if the key is wrong."""
         try:
             await self._restic(target).run("cat", "config", "--no-lock")
         except Forbidden:
-            if known:
+            if has_key:
                 raise
             raise Forbidden(f"this node has no key for the repository at {target.location}: pass --key-file") from None
 
     def _mark_initialized(self, target: Target) -> Target:
-        initialized = replace(target, begun=True)
-        if not target.begun if target.shared else initialized != self.targets.find(target.name):
+        initialized = replace(target, initialized=True)
+        if not target.initialized if target.shared else initialized != self.targets.find(target.name):
             self.targets.save(initialized)
         return initialized
 
@@ -230,7 +232,7 @@ class BackupOperations:
         require_tools("restic")
         target = self._resolve_target(ref)
         keyed = replace(target, key=key or target.key or generate_repository_key())
-        await self._verify_repository(keyed, known=bool(key or target.key))
+        await self._verify_repository(keyed, has_key=bool(key or target.key))
         return self._mark_initialized(keyed)
 
     async def list_snapshots(self, ref: TargetRef, volume: str = "", key: str = "") -> Sequence[BackupSnapshot]:
@@ -280,14 +282,16 @@ class BackupOperations:
         target = await self._open_existing(ref, key)
         origins = self._node_id(), self.cluster_tag
         snapshots = await self._list_snapshots(target, name)
-        snapshot = select_snapshot(snapshots, name, own=origins, node=node, latest=latest)
+        snapshot = select_snapshot(snapshots, name, own_origins=origins, node=node, latest=latest)
         labels = {FIRST_CREATED: f"{assign_series(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"}
         yield _progress_message(to, "Restoring")
         if set_aside:
             await release_volume(self._engine, to)
         async with self._engine.volumes.restore_into(to, set_aside=set_aside, labels=labels) as directory:
             arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES_ROOT}/{name}", snapshot.id
-            async with aclosing(self._restic(target).stream_json(*arguments, name=name, folder=directory)) as documents:
+            async with aclosing(
+                self._restic(target).stream_json(*arguments, name=name, directory=directory)
+            ) as documents:
                 async for document in documents:
                     if document["message_type"] == "status":
                         yield _progress_message(
@@ -321,7 +325,7 @@ class BackupOperations:
     async def prune_if_responsible(self, ref: TargetRef) -> None:
         """Free the space of forgotten snapshots, if this node is responsible for pruning the repository."""
         target = self._resolve_target(ref)
-        if target.places or retention.elect_pruner(await self._list_snapshots(target, "")) == self._node_id():
+        if target.nodes or retention.elect_pruner(await self._list_snapshots(target, "")) == self._node_id():
             await retention.prune(self._restic(target))
 
     def _restic(self, target: Target) -> Restic:
@@ -329,7 +333,7 @@ class BackupOperations:
 
 
 def select_snapshot(
-    snapshots: Sequence[BackupSnapshot], name: str, *, own: Collection[str], node: str, latest: datetime | None
+    snapshots: Sequence[BackupSnapshot], name: str, *, own_origins: Collection[str], node: str, latest: datetime | None
 ) -> BackupSnapshot:
     """Select the newest snapshot no later than `latest`, preferring `own_origins`.
     Raises NotFound if none matches, or Conflict if the choice is ambiguous.
@@ -338,14 +342,14 @@ def select_snapshot(
     if not matches:
         first = f": the oldest was taken at {snapshots[0].time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if snapshots else ""
         raise NotFound(f"no matching snapshot of volume {name}{first}", ("volume", name))
-    preferred = [item for item in matches if item.origin in own]
+    preferred = [item for item in matches if item.origin in own_origins]
     nodes = {item.node for item in matches}
     if not preferred and len(nodes) > 1 and len({item.origin for item in matches}) > 1:
         raise Conflict(
             f"volume {name} has snapshots from several nodes ({', '.join(sorted(nodes))}): choose one with --node"
         )
     newest, series = (preferred or matches)[-1], assign_series(snapshots)
-    if not node and preferred and _has_foreign_series(matches, newest, own, series):
+    if not node and preferred and _has_foreign_series(matches, newest, own_origins, series):
         reason = "has backups from more than one cluster"
     elif latest is None and _is_recently_recreated(matches, newest):
         reason = "was recreated after some of its backups were taken"

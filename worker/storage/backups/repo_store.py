@@ -78,7 +78,7 @@ class RepoStore:
     def set_desired(self, targets: Mapping[str, Target]) -> None:
         local_id = self._node_id()
         self._targets = {
-            name: target for name, target in targets.items() if local_id in [node.node_id for node in target.places]
+            name: target for name, target in targets.items() if local_id in [node.node_id for node in target.nodes]
         }
         self._targets_changed.set()
 
@@ -132,7 +132,7 @@ class RepoStore:
                 if file != CONFIG and not file.endswith(digest):
                     raise InvalidArgument(f"checksum mismatch for {file}: the upload was corrupted")
                 async with self._locks[file]:
-                    if peer.node_id == target.places[0].node_id or _file_path(repository, file) not in self._tombstones:
+                    if peer.node_id == target.nodes[0].node_id or _file_path(repository, file) not in self._tombstones:
                         await run_in_thread_shielded(_commit_upload, temp, repository, file)
         finally:
             temp.unlink(missing_ok=True)
@@ -142,7 +142,7 @@ class RepoStore:
 
     async def _handle_delete(self, request: web.Request, peer: Peer) -> web.Response:
         target, file = await self._resolve_target(request), request.match_info["file"]
-        if not file.startswith(LOCKS) and peer.node_id != target.places[0].node_id:
+        if not file.startswith(LOCKS) and peer.node_id != target.nodes[0].node_id:
             raise Forbidden(
                 f"node {peer.node_id} is not allowed to delete backups: only the target's first node is",
                 ("node", peer.node_id),

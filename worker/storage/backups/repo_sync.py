@@ -69,7 +69,7 @@ class RepoSync:
         while True:
             self._repo_store.sync_needed.clear()
             hosted = [
-                item for item in self._targets.values() if self._node_id() in (node.node_id for node in item.places)
+                item for item in self._targets.values() if self._node_id() in (node.node_id for node in item.nodes)
             ]
             self._failures = {item.name: self._failures[item.name] for item in hosted if item.name in self._failures}
             delays = [await self._maintain_repository(target) for target in hosted]
@@ -78,10 +78,8 @@ class RepoSync:
 
     async def _maintain_repository(self, target: Target) -> float:
         """Sync one repository and apply retention. Return the seconds until the next run."""
-        remotes = [RepoClient(self._peers, node, target.name) for node in target.places]
-        rank = next(
-            (index for index, node in enumerate(target.places) if node.node_id == self._node_id()), len(remotes)
-        )
+        remotes = [RepoClient(self._peers, node, target.name) for node in target.nodes]
+        rank = next((index for index, node in enumerate(target.nodes) if node.node_id == self._node_id()), len(remotes))
         try:
             async with self._peers.use():
                 reachable = [await _is_reachable(remote) for remote in remotes] if rank else []

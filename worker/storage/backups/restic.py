@@ -67,25 +67,25 @@ class Restic:
         self.location = target.location
 
     async def stream_lines(
-        self, *arguments: str, name: str = "", folder: Path | None = None
+        self, *arguments: str, name: str = "", directory: Path | None = None
     ) -> AsyncGenerator[bytes, None]:
         """Run restic and yield its output lines. `directory` is mounted at /volumes/NAME. Raises ShoalError on failure.
         If the repository is locked, stale locks are removed and the command runs once more. `restic unlock` removes a lock only if its
         process on this node has exited, or if it was not refreshed for 30 minutes. Live processes refresh their locks every 5 minutes.
         """
         try:
-            async with aclosing(self._run_once(*arguments, name=name, folder=folder)) as output:
+            async with aclosing(self._run_once(*arguments, name=name, directory=directory)) as output:
                 async for line in output:
                     yield line
         except Conflict:
             async for _ in self._run_once("unlock"):
                 pass
-            async with aclosing(self._run_once(*arguments, name=name, folder=folder)) as output:
+            async with aclosing(self._run_once(*arguments, name=name, directory=directory)) as output:
                 async for line in output:
                     yield line
 
     async def _run_once(
-        self, *arguments: str, name: str = "", folder: Path | None = None
+        self, *arguments: str, name: str = "", directory: Path | None = None
     ) -> AsyncGenerator[bytes, None]:
         require_tools("restic")
         ensure_private_dir(self._cache_dir)
@@ -98,7 +98,7 @@ class Restic:
             self._hostname,
             str(self._chroot_dir),
         ]
-        command = [*wrapper, name, str(folder or ""), "restic", *arguments]
+        command = [*wrapper, name, str(directory or ""), "restic", *arguments]
         proxy = (
             ResticProxy(self._peers, self._target)
             if self._peers and self._target.repository.startswith(NODES_PREFIX)
@@ -106,7 +106,7 @@ class Restic:
         )
         async with proxy.serve() if proxy else nullcontext(self._target.repository) as address:
             with create_stderr_file() as file:
-                async with spawn_process(*command, env=self._environment(address), complaints=file.fileno()) as process:
+                async with spawn_process(*command, env=self._environment(address), stderr_fd=file.fileno()) as process:
                     if proxy:
                         proxy.stop_restic = partial(interrupt_process, process)
                     assert process.stdout is not None
@@ -122,8 +122,8 @@ class Restic:
     async def run(self, *arguments: str) -> bytes:
         return b"\n".join([line async for line in self.stream_lines(*arguments)])
 
-    async def stream_json(self, *arguments: str, name: str, folder: Path) -> AsyncGenerator[dict[str, Any], None]:
-        async for line in self.stream_lines("--json", *arguments, name=name, folder=folder):
+    async def stream_json(self, *arguments: str, name: str, directory: Path) -> AsyncGenerator[dict[str, Any], None]:
+        async for line in self.stream_lines("--json", *arguments, name=name, directory=directory):
             if line.startswith(b"{"):
                 yield msgspec.json.decode(line, type=dict[str, Any])
 

@@ -41,7 +41,7 @@ class ResticProxy:
         self.failure: ShoalError | None = None
         self.stop_restic: Callable[[], None] = lambda: None
         self._peers = peers
-        self._remotes = [RepoClient(peers, node, target.name) for node in target.places]
+        self._remotes = [RepoClient(peers, node, target.name) for node in target.nodes]
         self._lock_files: set[tuple[RepoClient, str]] = set()  # lock files that this run created, per node
         self._password = secrets.token_urlsafe(24)
 

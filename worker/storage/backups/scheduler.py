@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from common.aio.timeouts import wait_wall_clock
 from common.errors import Conflict, ShoalError
 from common.fs.durable import ensure_private_dir, write_file
-from common.model import BackupPlan, Target, VolumeHome
+from common.model import BackupSchedule, Target, VolumePlacement
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.retention import retry_while_locked
 from worker.storage.backups.timing import PRUNE_INTERVAL, BackupStatus, next_backup_time
@@ -33,8 +33,8 @@ _BACKUP_ERRORS = (ShoalError, OSError, msgspec.MsgspecError)
 class ActivePlan(NamedTuple):
     """Pairs a backup plan that this node executes with its status."""
 
-    plan: BackupPlan
-    saved: BackupStatus
+    plan: BackupSchedule
+    status: BackupStatus
 
 
 class BackupScheduler:
@@ -54,18 +54,18 @@ class BackupScheduler:
         self._node_id = node
         self._get_volume_epochs = volumes
         self._clock = clock
-        self._placements: Mapping[str, VolumeHome] = {}
+        self._placements: Mapping[str, VolumePlacement] = {}
         self._targets: Mapping[str, Target] = {}
         self._statuses = _load_statuses(self._file)
         self._last_maintenance_times: dict[str, float] = {}  # by target, since the daemon started
         self._assignments_changed = asyncio.Event()
 
-    def set_desired(self, placements: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
+    def set_desired(self, placements: Mapping[str, VolumePlacement], targets: Mapping[str, Target]) -> None:
         """Apply this node's assignments: placements by ID and targets by name."""
         if placements is not self._placements or targets is not self._targets:
             self._placements, self._targets = placements, targets
             self.backups.targets.assigned = {
-                name: target for name, target in targets.items() if target.key or not target.places
+                name: target for name, target in targets.items() if target.key or not target.nodes
             }
             self._assignments_changed.set()
             self.on_change()
@@ -76,11 +76,11 @@ class BackupScheduler:
         plans = {}
         for placement in self._placements.values():
             plan, name = placement.spec.backup, placement.spec.name
-            if plan and placement.node_id == local_id and not placement.closed and epochs.get(name) == placement.number:
+            if plan and placement.primary == local_id and not placement.closed and epochs.get(name) == placement.epoch:
                 plans[name] = ActivePlan(plan, self._ensure_status(name, plan))
         return plans
 
-    def _ensure_status(self, name: str, plan: BackupPlan) -> BackupStatus:
+    def _ensure_status(self, name: str, plan: BackupSchedule) -> BackupStatus:
         status = self._statuses.get(name)
         if status is None or status.target != plan.to:
             status = self._statuses[name] = BackupStatus(target=plan.to, since=self._clock())
@@ -101,37 +101,39 @@ class BackupScheduler:
         plan, before = self.active_plans()[name]
         started = self._clock()
         try:
-            if not (before.began or before.tried) and (last := await self._fetch_last_backup_time(name, plan)):
-                await self._record_status(name, replace(before, began=last))
+            if not (before.last_success_at or before.last_attempt_at) and (
+                last := await self._fetch_last_backup_time(name, plan)
+            ):
+                await self._record_status(name, replace(before, last_success_at=last))
                 return
-            after = await self._back_up(name, plan, replace(before, tried=started))
+            after = await self._back_up(name, plan, replace(before, last_attempt_at=started))
         except _BACKUP_ERRORS as error:
             log.warning("backup failed", volume=name, target=plan.to, error=str(error))
             await self._record_status(
-                name, replace(before, tried=started, failures=before.failures + 1, trouble=str(error))
+                name, replace(before, last_attempt_at=started, failures=before.failures + 1, error=str(error))
             )
             return
         await self._record_status(name, after)
         if problem := await self._apply_retention(name, plan):
-            await self._record_status(name, replace(after, trouble=problem))
+            await self._record_status(name, replace(after, error=problem))
 
-    async def _fetch_last_backup_time(self, name: str, plan: BackupPlan) -> float:
+    async def _fetch_last_backup_time(self, name: str, plan: BackupSchedule) -> float:
         """Return the time of the volume's last scheduled backup on any node, or 0 if there is none."""
         await self.backups.ensure_repository(self._resolve_target(plan))
         snapshots = await self.backups.list_snapshots(plan.to, name)
         return max((item.time.timestamp() for item in snapshots if self.backups.cluster_tag in item.tags), default=0.0)
 
-    async def _back_up(self, name: str, plan: BackupPlan, before: BackupStatus) -> BackupStatus:
+    async def _back_up(self, name: str, plan: BackupSchedule, before: BackupStatus) -> BackupStatus:
         self._resolve_target(plan)
         size = 0
         async with aclosing(self.backups.back_up(name, plan.to, tag=self.backups.cluster_tag)) as messages:
             async for message in messages:
                 size = message.get("aux", {}).get("Size", size)
-        seconds = self._clock() - before.tried
+        seconds = self._clock() - before.last_attempt_at
         log.info("backup completed", volume=name, target=plan.to, seconds=round(seconds, 1), size=size)
-        return replace(before, began=before.tried, seconds=seconds, size=size, failures=0, trouble="")
+        return replace(before, last_success_at=before.last_attempt_at, seconds=seconds, size=size, failures=0, error="")
 
-    def _resolve_target(self, plan: BackupPlan) -> Target:
+    def _resolve_target(self, plan: BackupSchedule) -> Target:
         """Raises NotFound, or Conflict if the target has no key, because a generated key could not be shown to the user."""
         target = self.backups.targets.find(plan.to)
         if not target.key:
@@ -140,13 +142,13 @@ class BackupScheduler:
             )
         return target
 
-    async def _apply_retention(self, name: str, plan: BackupPlan) -> str:
+    async def _apply_retention(self, name: str, plan: BackupSchedule) -> str:
         """Apply retention, and prune once a day. Return an error message, or "".
 
         For a cluster-hosted repository, only remove stale locks from before a daemon restart. RepoSync does the rest.
         """
         try:
-            if self._resolve_target(plan).places:
+            if self._resolve_target(plan).nodes:
                 if plan.to not in self._last_maintenance_times:
                     await self.backups.unlock(plan.to)
                     self._last_maintenance_times[plan.to] = self._clock()

@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping, Sequence
 
 from common.aio.supervise import supervise
-from common.model import Target, VolumeHome, VolumeState
+from common.model import Target, VolumePlacement, VolumeState
 from common.protocol.checkup import Finding
 from worker.host.node import Engine
 from worker.images.p2p.server import PeerRoute
@@ -39,7 +39,7 @@ class BackupService:
     def routes(self) -> Sequence[PeerRoute]:
         return [*self._repo_store.routes(), self._replica_backups.route()]
 
-    def set_desired(self, placements: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
+    def set_desired(self, placements: Mapping[str, VolumePlacement], targets: Mapping[str, Target]) -> None:
         self.scheduler.set_desired(placements, targets)
         self._repo_sync.set_desired(targets)
 

@@ -37,9 +37,9 @@ BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeRe
 class StagingCopy(NamedTuple):
     """Describes a staging copy and the freeze that it required."""
 
-    folder: Path
-    held: int
-    seconds: float
+    directory: Path
+    frozen_containers: int
+    frozen_seconds: float
 
 
 @asynccontextmanager
@@ -62,26 +62,26 @@ async def _make_staging_copy(engine: Engine, name: str, source: Path, dest: Path
     since = time.time() - _TIMESTAMP_SLACK
     if not cloned:
         await asyncio.to_thread(_sync_filesystem, source)
-        await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", fine=_LIVE_COPY_EXIT_CODES)
+        await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", ok_codes=_LIVE_COPY_EXIT_CODES)
     async with hooks(name) as pause, quiesced(engine, name) if pause else nullcontext(()) as writers:
         started = time.monotonic()
         await asyncio.to_thread(_sync_filesystem, source)
         if cloned:
             await run_command("cp", "-a", "--reflink=auto", f"{source}/.", f"{dest}/")
         else:
-            await _copy_changes(source, dest, since, fine=(0,) if pause else _LIVE_COPY_EXIT_CODES)
+            await _copy_changes(source, dest, since, ok_codes=(0,) if pause else _LIVE_COPY_EXIT_CODES)
         return StagingCopy(dest, len(writers), time.monotonic() - started)
 
 
-async def _copy_changes(source: Path, dest: Path, since: float, fine: tuple[int, ...] = (0,)) -> None:
+async def _copy_changes(source: Path, dest: Path, since: float, ok_codes: tuple[int, ...] = (0,)) -> None:
     if await asyncio.to_thread(filesystem_type, source) in ("tmpfs", "ramfs"):
-        await run_command(*_RSYNC_COMMAND, "--checksum", f"{source}/", f"{dest}/", fine=fine)
+        await run_command(*_RSYNC_COMMAND, "--checksum", f"{source}/", f"{dest}/", ok_codes=ok_codes)
         return
     changed = await run_command(
         "find", str(source), "-ignore_readdir_race", "-type", "f", "-newerct", f"@{since:.3f}", "-printf", r"%P\0"
     )
     await asyncio.to_thread(_reset_mtimes, dest, changed.split(b"\0")[:-1])
-    await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", fine=fine)
+    await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", ok_codes=ok_codes)
 
 
 def _reset_mtimes(directory: Path, names: list[bytes]) -> None:

@@ -22,14 +22,14 @@ def backup_findings(plans: Mapping[str, ActivePlan], now: float) -> Iterator[Fin
         step = f"run `shoal volume backup {name}` to retry now, or `shoal volume check {plan.to}` to check the target"
         if is_overdue(plan, status, now):
             text = (
-                f"volume {name} was {_format_last_backup(status.began)}, but a backup is scheduled every "
+                f"volume {name} was {_format_last_backup(status.last_success_at)}, but a backup is scheduled every "
                 f"{_format_interval(backup_interval(plan))}"
             )
-        elif status.failures >= _WARNING_THRESHOLD or (status.trouble and not status.failures):
+        elif status.failures >= _WARNING_THRESHOLD or (status.error and not status.failures):
             text = f"scheduled backups of volume {name} to {plan.to} have errors"
         else:
             continue
-        detail = f": {status.trouble}" if status.trouble else ""
+        detail = f": {status.error}" if status.error else ""
         yield Finding(level=WARNING, topic="backups", text=text + detail, next=step)
 
 
@@ -49,13 +49,15 @@ def backup_states(plans: Mapping[str, ActivePlan], running: Mapping[str, BackupP
     """Return the backup-related fields of each volume's state, by volume name."""
     states = {
         name: VolumeState(
-            backed_up=datetime.fromtimestamp(active.saved.began, UTC),
-            trouble=active.saved.trouble and f"backup: {active.saved.trouble}",
+            backed_up_at=datetime.fromtimestamp(active.status.last_success_at, UTC),
+            error=active.status.error and f"backup: {active.status.error}",
         )
         for name, active in plans.items()
     }
     for name, progress in running.items():
-        states[name] = replace(states.get(name, VolumeState()), saving=progress.since, saved=progress.percent)
+        states[name] = replace(
+            states.get(name, VolumeState()), backup_started_at=progress.since, backup_percent=progress.percent
+        )
     return states
 
 
@@ -63,8 +65,8 @@ def backup_metrics(plans: Mapping[str, ActivePlan]) -> MetricsPage:
     def add_gauge(metric: str, description: str, values: Mapping[str, float]) -> None:
         page.gauges(metric, description, "volume", values)
 
-    page, statuses = MetricsPage("shoal_backup_"), {name: item.saved for name, item in plans.items()}
-    last = {name: item.began or item.since for name, item in statuses.items()}
+    page, statuses = MetricsPage("shoal_backup_"), {name: item.status for name, item in plans.items()}
+    last = {name: item.last_success_at or item.since for name, item in statuses.items()}
     add_gauge(
         "last_seconds",
         "Unix time at which the last successful backup started, or at which the schedule took effect if there is none",

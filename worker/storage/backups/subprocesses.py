@@ -42,10 +42,10 @@ def read_stderr_tail(file: BinaryIO) -> str:
 
 
 @asynccontextmanager
-async def spawn_process(*command: str, env: Mapping[str, str], complaints: int) -> AsyncIterator[Process]:
+async def spawn_process(*command: str, env: Mapping[str, str], stderr_fd: int) -> AsyncIterator[Process]:
     """Run a command with stdout piped, and terminate it when the block exits."""
     process = await asyncio.create_subprocess_exec(
-        *command, stdin=DEVNULL, stdout=PIPE, stderr=complaints, env={**os.environ, **env}, limit=_MAX_LINE_SIZE
+        *command, stdin=DEVNULL, stdout=PIPE, stderr=stderr_fd, env={**os.environ, **env}, limit=_MAX_LINE_SIZE
     )
     try:
         yield process
@@ -76,17 +76,17 @@ async def _terminate(process: Process) -> None:
         await process.communicate()
 
 
-async def run_command(*command: str, fine: Collection[int] = (0,)) -> bytes:
+async def run_command(*command: str, ok_codes: Collection[int] = (0,)) -> bytes:
     """Run a command and return its stdout. Raises ShoalError with its stderr if the exit code is not in `ok_codes`.
     The process dies with the daemon, which removes any partial output at its next start.
     """
     with create_stderr_file() as file:
         async with spawn_process(
-            "setpriv", "--pdeathsig", "KILL", *command, env={"LC_ALL": "C"}, complaints=file.fileno()
+            "setpriv", "--pdeathsig", "KILL", *command, env={"LC_ALL": "C"}, stderr_fd=file.fileno()
         ) as process:
             output, _ = await process.communicate()
         stderr = read_stderr_tail(file)
-    if process.returncode not in fine:
+    if process.returncode not in ok_codes:
         if _NO_SPACE_MESSAGE in stderr.lower():
             raise NoSpace("not enough disk space to stage the backup: it needs as much free space as the volume uses")
         raise ShoalError(f"{command[0]} failed with exit code {process.returncode}: {stderr}")

@@ -62,7 +62,7 @@ class TargetStore:
     def resolve_cluster_target(self, target: Target) -> Target:
         """Mark a target as a cluster target, and fill in whether this node has seen its repository initialized."""
         initialized = _repository_digest(target.repository) in _read_json(self._initialized_file, set[str], set())
-        return replace(target, begun=initialized, shared=True)
+        return replace(target, initialized=initialized, shared=True)
 
     def add(self, target: Target) -> Target:
         """Store a local target and return it. Raises Conflict or InvalidArgument.
@@ -76,7 +76,7 @@ class TargetStore:
             raise Conflict(f"backup target {target.name} already exists: remove it first, or choose another name")
         existing = _find_by_repository(targets, target.repository)
         if existing is not None:
-            target = replace(target, key=target.key or existing.key, begun=existing.begun)
+            target = replace(target, key=target.key or existing.key, initialized=existing.initialized)
             if existing.name == existing.repository:
                 del targets[existing.name]
         self._write(targets | {target.name: target})
@@ -85,7 +85,7 @@ class TargetStore:
     def save(self, target: Target) -> None:
         if not target.shared:
             self._write(self._read() | {target.name: target})
-        elif target.begun:
+        elif target.initialized:
             digests = _read_json(self._initialized_file, set[str], set())
             ensure_private_dir(self._directory)
             write_file(

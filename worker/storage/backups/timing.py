@@ -8,7 +8,7 @@ from zlib import crc32
 import msgspec
 
 from common.aio.backoff import backoff_delay
-from common.model import BackupPlan
+from common.model import BackupSchedule
 
 DEFAULT_INTERVAL = 24 * 3600.0  # seconds
 MIN_RETRY_DELAY, MAX_RETRY_DELAY = 60.0, 3600.0  # seconds
@@ -23,15 +23,15 @@ class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     target: str
     since: float
-    began: float = 0.0
+    last_success_at: float = msgspec.field(name="began", default=0.0)
     seconds: float = 0.0
     size: int = 0
-    tried: float = 0.0
+    last_attempt_at: float = msgspec.field(name="tried", default=0.0)
     failures: int = 0
-    trouble: str = ""
+    error: str = msgspec.field(name="trouble", default="")
 
 
-def next_backup_time(plan: BackupPlan, name: str, status: BackupStatus) -> float:
+def next_backup_time(plan: BackupSchedule, name: str, status: BackupStatus) -> float:
     """Return when the next backup is due, with exponential backoff after failures.
 
     Backups fall on a fixed grid with a per-volume offset, so volumes are staggered and a restart neither repeats nor skips a
@@ -39,20 +39,20 @@ def next_backup_time(plan: BackupPlan, name: str, status: BackupStatus) -> float
     """
     interval = backup_interval(plan)
     if status.failures:
-        return status.tried + backoff_delay(
+        return status.last_attempt_at + backoff_delay(
             status.failures - 1, MIN_RETRY_DELAY, max(MIN_RETRY_DELAY, min(MAX_RETRY_DELAY, interval / 2))
         )
-    if not status.began:
+    if not status.last_success_at:
         return status.since
     phase = crc32(name.encode()) % interval
-    return phase + interval * ceil((status.began + interval / 2 - phase) / interval)
+    return phase + interval * ceil((status.last_success_at + interval / 2 - phase) / interval)
 
 
-def backup_interval(plan: BackupPlan) -> float:
+def backup_interval(plan: BackupSchedule) -> float:
     """Return the seconds between backups."""
     return plan.every / 1e9 or DEFAULT_INTERVAL
 
 
-def is_overdue(plan: BackupPlan, status: BackupStatus, now: float) -> bool:
+def is_overdue(plan: BackupSchedule, status: BackupStatus, now: float) -> bool:
     """Return whether two intervals have passed without a successful backup."""
-    return now - (status.began or status.since) > 2 * backup_interval(plan)
+    return now - (status.last_success_at or status.since) > 2 * backup_interval(plan)

@@ -26,11 +26,11 @@ class FencingDeadline(NamedTuple):
     init process, `cgroup` is its cgroup directory, and `freezer` is the control file that freezes that cgroup.
     """
 
-    stop: float
-    end: float
+    stop_after: float
+    kill_after: float
     signal: int
     pid_file: str
-    group: str
+    cgroup: str
     freezer: str
 
 

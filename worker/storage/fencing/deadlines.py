@@ -7,21 +7,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from common.model import SECOND, VolumeHome
+from common.model import SECOND, VolumePlacement
 
 SAFETY_MARGIN = 5.0  # seconds between fencing and the earliest failover
 
 
-def select_leased_volumes(placements: Mapping[str, VolumeHome], node_id: str) -> dict[str, VolumeHome]:
+def select_leased_volumes(placements: Mapping[str, VolumePlacement], node_id: str) -> dict[str, VolumePlacement]:
     """Return the volumes that could fail over: those that have replicas and whose primary is `node_id`."""
     return {
-        name: placement for name, placement in placements.items() if placement.node_id == node_id and placement.copies
+        name: placement for name, placement in placements.items() if placement.primary == node_id and placement.replicas
     }
 
 
-def lease_duration(placements: Iterable[VolumeHome]) -> float:
+def lease_duration(placements: Iterable[VolumePlacement]) -> float:
     """Return how many seconds a task that uses all these volumes may run after the last acknowledged heartbeat."""
-    return min(placement.spec.after / SECOND for placement in placements) - SAFETY_MARGIN
+    return min(placement.spec.failover_after / SECOND for placement in placements) - SAFETY_MARGIN
 
 
 def stop_signal_delay(duration: float, grace: float) -> float:
@@ -40,11 +40,11 @@ class LeaseClock:
         self.last_acked_heartbeat = managers
         self._promise_times: dict[tuple[str, int], float] = {}  # by volume name and epoch
 
-    def record_promises(self, placement: VolumeHome, sent_at: float) -> None:
-        self._promise_times[placement.spec.name, placement.number] = sent_at
+    def record_promises(self, placement: VolumePlacement, sent_at: float) -> None:
+        self._promise_times[placement.spec.name, placement.epoch] = sent_at
 
-    def lease_start(self, placements: Iterable[VolumeHome]) -> float:
+    def lease_start(self, placements: Iterable[VolumePlacement]) -> float:
         return min(
-            max(self.last_acked_heartbeat, self._promise_times.get((placement.spec.name, placement.number), 0.0))
+            max(self.last_acked_heartbeat, self._promise_times.get((placement.spec.name, placement.epoch), 0.0))
             for placement in placements
         )

@@ -37,17 +37,17 @@ class FencingWatchdog:
         for since, deadline in deadlines:
             if not since:
                 continue
-            if now >= since + deadline.end:
+            if now >= since + deadline.kill_after:
                 if self._kill_container(deadline):
                     wakeups.append(now + KILL_RECHECK_INTERVAL)
                 continue
-            if now < since + deadline.stop:
-                wakeups.append(since + deadline.stop)
+            if now < since + deadline.stop_after:
+                wakeups.append(since + deadline.stop_after)
                 continue
-            if self._signaled.get(deadline.group) != since:
-                self._signaled[deadline.group] = since
+            if self._signaled.get(deadline.cgroup) != since:
+                self._signaled[deadline.cgroup] = since
                 self._send_stop_signal(deadline)
-            wakeups.append(since + deadline.end)
+            wakeups.append(since + deadline.kill_after)
         return min(wakeups)
 
 
@@ -58,7 +58,7 @@ def send_stop_signal(deadline: FencingDeadline) -> None:
             pid = int(file.read())
     except (OSError, ValueError):
         return
-    if pid in _cgroup_pids(deadline.group):
+    if pid in _cgroup_pids(deadline.cgroup):
         mark_fenced(deadline.pid_file)
         _try_write(deadline.freezer, _thaw_value(deadline))
         _signal_process(pid, deadline.signal)
@@ -66,13 +66,13 @@ def send_stop_signal(deadline: FencingDeadline) -> None:
 
 def kill_container(deadline: FencingDeadline) -> bool:
     """Kill all processes in the cgroup and its descendants, including frozen ones. Return whether there were any."""
-    pids = [*_cgroup_pids(deadline.group)]
+    pids = [*_cgroup_pids(deadline.cgroup)]
     if pids:
         mark_fenced(deadline.pid_file)
-        _try_write(os.path.join(deadline.group, "cgroup.kill"), "1")
+        _try_write(os.path.join(deadline.cgroup, "cgroup.kill"), "1")
         # on cgroup v1, freeze to prevent forks
         _try_write(deadline.freezer, "FROZEN" if _thaw_value(deadline) == "THAWED" else "0")
-        for pid in _cgroup_pids(deadline.group):
+        for pid in _cgroup_pids(deadline.cgroup):
             _signal_process(pid, signal.SIGKILL)
         _try_write(deadline.freezer, _thaw_value(deadline))
     return bool(pids)
@@ -82,8 +82,8 @@ def _thaw_value(deadline: FencingDeadline) -> str:
     return "THAWED" if deadline.freezer.endswith("freezer.state") else "0"
 
 
-def _cgroup_pids(group: str) -> Iterator[int]:
-    for directory, _, _ in os.walk(group):
+def _cgroup_pids(cgroup: str) -> Iterator[int]:
+    for directory, _, _ in os.walk(cgroup):
         try:
             with open(os.path.join(directory, "cgroup.procs")) as file:
                 pids = file.read().split()
@@ -126,14 +126,14 @@ class BootTimeTimer:
             raise OSError(ctypes.get_errno(), "timerfd_settime")
 
 
-def run(folder: str) -> None:
+def run(directory: str) -> None:
     timer, watchdog = BootTimeTimer(), FencingWatchdog(send_stop_signal, kill_container)
-    wake = os.open(os.path.join(folder, WAKE_FIFO), os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
+    wake = os.open(os.path.join(directory, WAKE_FIFO), os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     poll = select.poll()
     for fd in (timer.fd, wake):
         poll.register(fd, select.POLLIN)
     while (
-        when := watchdog.enforce_deadlines(read_deadlines(folder), time.clock_gettime(time.CLOCK_BOOTTIME))
+        when := watchdog.enforce_deadlines(read_deadlines(directory), time.clock_gettime(time.CLOCK_BOOTTIME))
     ) != float("inf"):
         timer.set(when)
         for fd, _ in poll.poll():

@@ -20,7 +20,7 @@ import structlog
 from common.aio.timeouts import wait_event
 from common.errors import Conflict, NotFound, Unavailable
 from common.fs.durable import write_file
-from common.model import VolumeHome
+from common.model import VolumePlacement
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.lifecycle.stopping import stop_grace_period, stop_signal
 from worker.host.detached import start_detached
@@ -57,15 +57,15 @@ class VolumeLease:
         self._directory = engine.settings.state / "lease"
         self._lease_updated, self._deadlines_changed = asyncio.Event(), asyncio.Event()
         # contents of the deadline file
-        self._written_deadlines: Sequence[tuple[Sequence[VolumeHome], FencingDeadline]] = []
+        self._written_deadlines: Sequence[tuple[Sequence[VolumePlacement], FencingDeadline]] = []
         self._watchdog_wake_time = 0.0  # latest time at which the watchdog wakes on its own
-        self.placements: Mapping[str, VolumeHome] = {}  # all assigned placements, by volume name
-        self.leased_volumes: Mapping[str, VolumeHome] = {}  # those that could fail over from this node
+        self.placements: Mapping[str, VolumePlacement] = {}  # all assigned placements, by volume name
+        self.leased_volumes: Mapping[str, VolumePlacement] = {}  # those that could fail over from this node
         self.lease_clock = LeaseClock(
             max((since for since, _ in deadline_file.read_deadlines(self._directory) if since <= clock()), default=0.0)
         )
 
-    def set_desired(self, placements: Iterable[VolumeHome]) -> None:
+    def set_desired(self, placements: Iterable[VolumePlacement]) -> None:
         self.placements = {placement.spec.name: placement for placement in placements}
         before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
         if self.leased_volumes or before:
@@ -86,7 +86,7 @@ class VolumeLease:
             self.lease_clock.last_acked_heartbeat = sent_at
             self._publish_renewal()
 
-    def record_promises(self, placement: VolumeHome, sent_at: float) -> None:
+    def record_promises(self, placement: VolumePlacement, sent_at: float) -> None:
         """Renew the volume's lease from `sent_at`, the send time of a request that all replica nodes granted."""
         self.lease_clock.record_promises(placement, sent_at)
         self._publish_renewal()
@@ -101,7 +101,9 @@ class VolumeLease:
         """Return the seconds until the container's stop signal is due (negative if overdue), or None if it needs no lease."""
         placements = self._leased_placements(container)
         return (
-            self.lease_clock.lease_start(placements) + self._build_deadline(container, placements).stop - self._clock()
+            self.lease_clock.lease_start(placements)
+            + self._build_deadline(container, placements).stop_after
+            - self._clock()
             if placements
             else None
         )
@@ -170,11 +172,11 @@ class VolumeLease:
             self._clock(),
             [(self.lease_clock.lease_start(placements), deadline) for placements, deadline in self._written_deadlines],
         )
-        soonest = min((since + deadline.stop for since, deadline in pending if since), default=float("inf"))
+        soonest = min((since + deadline.stop_after for since, deadline in pending if since), default=float("inf"))
         wake = soonest < self._watchdog_wake_time or self._watchdog_wake_time < now
         self._watchdog_wake_time = soonest
         running = self._directory.exists() and _probe_watchdog(self._directory / WAKE_FIFO, wake)
-        if not running and any(since and now < since + deadline.end for since, deadline in pending):
+        if not running and any(since and now < since + deadline.kill_after for since, deadline in pending):
             await asyncio.to_thread(
                 start_detached, "worker.storage.fencing.guard", str(self._directory), self._directory / "log"
             )
@@ -212,23 +214,23 @@ class VolumeLease:
                     [self.lease_clock.lease_start(placements) for placements, _ in self._written_deadlines],
                 )
 
-    def _leased_placements(self, container: Container) -> list[VolumeHome]:
+    def _leased_placements(self, container: Container) -> list[VolumePlacement]:
         """Return the placements of the leased volumes that the container writes to. Standalone containers are never fenced."""
         if not self.leased_volumes or TASK_LABEL not in container.labels or container.removing:
             return []
         written = {mount.name for mount in container.record.mounts if mount.type == "volume" and mount.rw}
         return [placement for name, placement in self.leased_volumes.items() if name in written]
 
-    def _build_deadline(self, container: Container, placements: Sequence[VolumeHome]) -> FencingDeadline:
+    def _build_deadline(self, container: Container, placements: Sequence[VolumePlacement]) -> FencingDeadline:
         end = lease_duration(placements)
         group = Cgroup(f"{self._engine.settings.cgroup_root}/{container.id}")
         signum = stop_signal(container)
         return FencingDeadline(
-            stop=stop_signal_delay(end, stop_grace_period(container) if signum != signal.SIGKILL else 0),
-            end=end,
+            stop_after=stop_signal_delay(end, stop_grace_period(container) if signum != signal.SIGKILL else 0),
+            kill_after=end,
             signal=signum,
             pid_file=str(BundleLayout(container.id, container.bundle).pid_file),
-            group=str(group.controller_dir("pids")),
+            cgroup=str(group.controller_dir("pids")),
             freezer=str(group.thaw_command[0]),
         )
 

@@ -14,7 +14,7 @@ import structlog
 
 from common.errors import ShoalError, Unavailable
 from common.identity.client import read_or_raise
-from common.model import SECOND, VolumeHome
+from common.model import SECOND, VolumePlacement
 from worker.images.p2p.peers import PeerClient
 from worker.storage.fencing.deadlines import lease_duration
 from worker.storage.fencing.lease import VolumeLease, boot_time
@@ -44,7 +44,7 @@ class PeerLeaseClient:
                 async with self._peers.use():
                     await asyncio.gather(*map(self._renew_from_peers, due))
 
-    def _needs_renewal(self, placement: VolumeHome) -> bool:
+    def _needs_renewal(self, placement: VolumePlacement) -> bool:
         name, duration, now, acked_at = (
             placement.spec.name,
             lease_duration([placement]),
@@ -56,11 +56,11 @@ class PeerLeaseClient:
             self._logged_errors.pop(name, None)
         return silent and now - self._last_request_times.get(name, 0.0) >= duration / RENEWALS_PER_LEASE
 
-    async def _renew_from_peers(self, placement: VolumeHome) -> None:
+    async def _renew_from_peers(self, placement: VolumePlacement) -> None:
         name = placement.spec.name
         sent_at = self._last_request_times[name] = self._clock()
         try:
-            replicas = {*placement.copies, *placement.addresses} - {placement.node_id}
+            replicas = {*placement.replicas, *placement.addresses} - {placement.primary}
             await asyncio.gather(*(self._request_promise(placement, node_id) for node_id in sorted(replicas)))
         except ShoalError as error:
             self._log_outcome(name, f"{error.message}: tasks that write to the volume will be stopped soon")
@@ -68,9 +68,9 @@ class PeerLeaseClient:
         self._log_outcome(name, "")
         self._lease.record_promises(placement, sent_at)
 
-    async def _request_promise(self, placement: VolumeHome, node_id: str) -> None:
+    async def _request_promise(self, placement: VolumePlacement, node_id: str) -> None:
         """Raises ShoalError if the node refuses or is unreachable."""
-        promise = PromiseRequest(node_id, placement.spec.name, placement.number, placement.spec.after / SECOND)
+        promise = PromiseRequest(node_id, placement.spec.name, placement.epoch, placement.spec.failover_after / SECOND)
         try:
             async with (
                 asyncio.timeout(PEER_RESPONSE_TIMEOUT),

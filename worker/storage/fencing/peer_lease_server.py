@@ -18,7 +18,7 @@ from common.api import http
 from common.errors import Conflict, InvalidArgument, Unavailable
 from common.fs.durable import write_file
 from common.identity.tls import Peer
-from common.model import VolumeHome
+from common.model import VolumePlacement
 from worker.images.p2p.server import PeerRoute
 from worker.storage.fencing.lease import boot_id, boot_time
 
@@ -31,7 +31,7 @@ class PromiseRequest(msgspec.Struct, frozen=True):
 
     to: str
     name: str
-    number: int
+    epoch: int = msgspec.field(name="number")
     seconds: float
 
 
@@ -39,7 +39,7 @@ class StoredPromises(msgspec.Struct):
     """Holds the persisted promises. `granted` maps volume names to (expiry, duration) in seconds, on the clock of boot ID `boot`."""
 
     boot: str = ""
-    given: dict[str, tuple[float, float]] = {}
+    granted: dict[str, tuple[float, float]] = msgspec.field(name="given", default_factory=dict)
 
 
 class PeerLeaseServer:
@@ -52,7 +52,7 @@ class PeerLeaseServer:
         self,
         file: Path,
         node_id: Callable[[], str],
-        homes: Callable[[], Mapping[str, VolumeHome]],
+        homes: Callable[[], Mapping[str, VolumePlacement]],
         has_manager: Callable[[], bool],
         clock: Callable[[], float] = boot_time,
     ) -> None:
@@ -72,7 +72,7 @@ class PeerLeaseServer:
             return StoredPromises(boot)
         if stored.boot == boot:
             return stored
-        return StoredPromises(boot, {name: (now + seconds, seconds) for name, (_, seconds) in stored.given.items()})
+        return StoredPromises(boot, {name: (now + seconds, seconds) for name, (_, seconds) in stored.granted.items()})
 
     def grant_promise(self, caller: str, promise: PromiseRequest) -> None:
         """Record a promise in memory. Raises Conflict if this node must refuse it."""
@@ -83,14 +83,14 @@ class PeerLeaseServer:
             raise Conflict("lease refused: the replica node is connected to a manager")
         if (
             placement is None
-            or placement.number > promise.number
-            or (placement.number == promise.number and placement.node_id != caller)
+            or placement.epoch > promise.epoch
+            or (placement.epoch == promise.epoch and placement.primary != caller)
         ):
             raise Conflict(
                 f"lease refused: the replica node does not recognize node {caller} as the primary of volume {promise.name}"
             )
         now = self._clock()
-        active = {name: entry for name, entry in self._promises.given.items() if entry[0] > now}
+        active = {name: entry for name, entry in self._promises.granted.items() if entry[0] > now}
         if promise.name not in active or active[promise.name][0] < now + promise.seconds:
             active[promise.name] = now + promise.seconds, promise.seconds
         self._promises = StoredPromises(self._promises.boot, active)
@@ -101,7 +101,7 @@ class PeerLeaseServer:
 
     def time_remaining(self, name: str) -> float:
         """Return the seconds until this node's replica may be promoted. Zero or less means that it may be promoted now."""
-        return self._promises.given.get(name, (0.0, 0.0))[0] - self._clock()
+        return self._promises.granted.get(name, (0.0, 0.0))[0] - self._clock()
 
     async def wait_until_promotable(self, name: str) -> None:
         never = asyncio.Event()

@@ -18,7 +18,7 @@ from common.errors import ShoalError
 from worker.runtime.syscalls import open_without_links, punch_hole
 from worker.storage.replication import steps
 from worker.storage.replication.manifest import ManifestEntry
-from worker.storage.replication.steps import Data, Finished, Gone, Hole, Made
+from worker.storage.replication.steps import CreateStep, PunchHoleStep, RemoveStep, SetMetadataStep, WriteStep
 from worker.storage.replication.walk import SELINUX_XATTR
 
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -46,15 +46,15 @@ class StepApplier:
         for segment in segments:
             for step, data in steps.read_steps(segment):
                 match step:
-                    case Gone(path=path):
+                    case RemoveStep(path=path):
                         self._remove(path)
-                    case Made(entry=entry, anew=anew):
-                        self._create(entry, anew=anew)
-                    case Data(path=path, offset=offset, length=length):
+                    case CreateStep(entry=entry, recreate=recreate):
+                        self._create(entry, recreate=recreate)
+                    case WriteStep(path=path, offset=offset, length=length):
                         self._write(path, offset, length, data)
-                    case Hole(path=path, offset=offset, length=length):
+                    case PunchHoleStep(path=path, offset=offset, length=length):
                         self._zero_range(path, offset, length)
-                    case Finished(entry=entry):
+                    case SetMetadataStep(entry=entry):
                         self._set_metadata(entry)
 
     # -- path resolution
@@ -101,17 +101,17 @@ class StepApplier:
             if error.errno not in _MISSING_PATH_ERRNOS:
                 raise
 
-    def _create(self, entry: ManifestEntry, *, anew: bool) -> None:
+    def _create(self, entry: ManifestEntry, *, recreate: bool) -> None:
         if not entry.path:
             return
         dir_fd, name = self._resolve_parent(entry.path)
         with suppress(FileNotFoundError):
             existing = os.stat(name, dir_fd=dir_fd, follow_symlinks=False)
-            if not anew and self._matches_entry(entry, existing, dir_fd, name):
+            if not recreate and self._matches_entry(entry, existing, dir_fd, name):
                 return
             self._remove(entry.path)
         dir_fd, name = self._resolve_parent(entry.path)
-        if entry.first:
+        if entry.hardlink_source:
             source_fd, source = self._resolve_hardlink_source(entry)
             try:
                 os.link(source, name, src_dir_fd=source_fd, dst_dir_fd=dir_fd, follow_symlinks=False)
@@ -129,7 +129,7 @@ class StepApplier:
     def _matches_entry(self, entry: ManifestEntry, existing: os.stat_result, dir_fd: int, name: bytes) -> bool:
         if stat.S_IFMT(existing.st_mode) != entry.file_type:
             return False
-        if entry.first:
+        if entry.hardlink_source:
             source_fd, source = self._resolve_hardlink_source(entry)
             try:
                 return os.path.samestat(existing, os.stat(source, dir_fd=source_fd, follow_symlinks=False))
@@ -140,7 +140,7 @@ class StepApplier:
         return entry.is_directory or entry.is_file or existing.st_rdev == entry.device
 
     def _resolve_hardlink_source(self, entry: ManifestEntry) -> tuple[int, bytes]:
-        parent, _, name = entry.first.rpartition(b"/")
+        parent, _, name = entry.hardlink_source.rpartition(b"/")
         return open_without_links(self._root_fd, os.fsdecode(parent) or ".", _DIRECTORY_FLAGS), name
 
     def _write(self, path: bytes, offset: int, length: int, data: BinaryIO) -> None:
@@ -175,8 +175,8 @@ class StepApplier:
         os.chown(name, entry.uid, entry.gid, dir_fd=dir_fd, follow_symlinks=False)
         if not stat.S_ISLNK(entry.mode):
             os.chmod(name, stat.S_IMODE(entry.mode), dir_fd=dir_fd)
-        _set_xattrs(b"/proc/self/fd/%d/%s" % (dir_fd, name), entry.attributes)
-        os.utime(name, ns=(entry.modified, entry.modified), dir_fd=dir_fd, follow_symlinks=False)
+        _set_xattrs(b"/proc/self/fd/%d/%s" % (dir_fd, name), entry.xattrs)
+        os.utime(name, ns=(entry.mtime_ns, entry.mtime_ns), dir_fd=dir_fd, follow_symlinks=False)
 
 
 def _set_xattrs(path: bytes, xattrs: Sequence[tuple[str, bytes]]) -> None:

@@ -12,8 +12,8 @@ MAX_ENTRIES = 5000  # files and directories
 class TreeSignature(NamedTuple):
     """Summarizes a directory tree. `digest` is a hash of all inode numbers and ctimes, and `newest_ctime` is in ns."""
 
-    all: int
-    newest: int
+    digest: int
+    newest_ctime: int
 
 
 def compute_tree_signature(directory: Path) -> TreeSignature | None:

@@ -66,7 +66,7 @@ def _scan_volume(job: Job) -> None:
         spool.backpressure = not urgent
         scanner = VolumeScanner(source, known, others, spool)
         sync = None if urgent or job["awaited"] else root_fd  # syncfs only saves work in the next pass
-        result = scanner.run(new, bytes.fromhex(job["key"]), sync=sync, timeless=job["timeless"])
+        result = scanner.run(new, bytes.fromhex(job["key"]), sync_fd=sync, ignore_timestamps=job["timeless"])
         if not (urgent and can_reflink):
             _respond({"free": None})
         _respond({"seen": result._asdict() | {"parts": spool.segment_count}})

@@ -36,10 +36,10 @@ class ScannerProcess:
         self._process = process
         self._on_segment_ready = part
 
-    async def start_pass(self, new: Path, *, urgent: bool = False) -> None:
+    async def start_pass(self, manifest: Path, *, urgent: bool = False) -> None:
         """Start a pass, and return as soon as it no longer needs the volume. `urgent` means that writers are frozen until then."""
         assert self._process.stdin is not None
-        self._process.stdin.write(json.dumps({"new": str(new), "urgent": urgent}).encode() + b"\n")
+        self._process.stdin.write(json.dumps({"new": str(manifest), "urgent": urgent}).encode() + b"\n")
         await self._wait_for_response("free")
 
     async def finish_pass(self) -> PassResult:
@@ -63,23 +63,23 @@ class ScannerProcess:
 async def start_scanner(
     directory: Path,
     previous: Path | None,
-    others: Sequence[Path],
+    replica_manifests: Sequence[Path],
     scratch: Path,
     key: bytes,
     on_segment: Callable[[int], None],
     *,
-    timeless: bool,
-    awaited: bool = False,
+    ignore_timestamps: bool,
+    blocks_services: bool = False,
 ) -> AsyncIterator[ScannerProcess]:
     """Start a scanner process that writes segments to SEGMENTS_DIR in the empty directory `scratch`. Raises ShoalError or NoSpace."""
     job = {
         "folder": str(directory),
         "known": previous and str(previous),
-        "others": [*map(str, others)],
+        "others": [*map(str, replica_manifests)],
         "room": str(scratch),
     }
     async with _spawn_child(
-        {"do": "survey", **job, "key": key.hex(), "timeless": timeless, "awaited": awaited}
+        {"do": "survey", **job, "key": key.hex(), "timeless": ignore_timestamps, "awaited": blocks_services}
     ) as process:
         yield ScannerProcess(process, on_segment)
 

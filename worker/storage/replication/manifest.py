@@ -35,15 +35,15 @@ class ManifestEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     mode: int
     uid: int = 0
     gid: int = 0
-    modified: int = 0
+    mtime_ns: int = 0
     size: int = 0
     device: int = 0
     target: bytes = b""
-    first: bytes = b""
-    attributes: tuple[tuple[str, bytes], ...] = ()
-    marks: bytes = b""
+    hardlink_source: bytes = b""
+    xattrs: tuple[tuple[str, bytes], ...] = ()
+    fingerprints: bytes = b""
     inode: int = 0
-    changed: int = 0
+    ctime_ns: int = 0
 
     @property
     def file_type(self) -> int:
@@ -51,7 +51,7 @@ class ManifestEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def is_file(self) -> bool:
-        return stat.S_ISREG(self.mode) and not self.first
+        return stat.S_ISREG(self.mode) and not self.hardlink_source
 
     @property
     def is_directory(self) -> bool:
@@ -59,7 +59,7 @@ class ManifestEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def metadata(self) -> tuple[object, ...]:
         """Return the replicated attributes, excluding the content and type-specific fields."""
-        return self.mode, self.uid, self.gid, self.modified, self.size, self.attributes
+        return self.mode, self.uid, self.gid, self.mtime_ns, self.size, self.xattrs
 
 
 class BlockFingerprinter:

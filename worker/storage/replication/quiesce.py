@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from datetime import datetime
 
 from common.errors import NotFound, Unavailable
-from common.model import Task, VolumeHomeSpec
+from common.model import Task, VolumePlacementSpec
 from common.specs.volume_labels import LABEL_PREFIX, SLOT_TEMPLATE
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import TASK_LABEL, Container
@@ -40,13 +40,13 @@ async def quiesced(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
 
 
 @asynccontextmanager
-async def copy_hooks(engine: Engine, spec: VolumeHomeSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
+async def copy_hooks(engine: Engine, spec: VolumePlacementSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
     """Run the volume's pre-copy hooks, then the block, then its post-copy hooks, even after a failure.
     `tasks` holds this node's tasks by ID. Raises Unavailable.
     """
     writers = [container for container in find_writers(engine, spec.name) if container.running]
-    pre_hooks = _find_hook_commands(writers, tasks, spec.name, "before") if spec.before else []
-    post_hooks = _find_hook_commands(writers, tasks, spec.name, "behind") if spec.behind else []
+    pre_hooks = _find_hook_commands(writers, tasks, spec.name, "before") if spec.pre_copy else []
+    post_hooks = _find_hook_commands(writers, tasks, spec.name, "behind") if spec.post_copy else []
     try:
         await _run_hooks(engine, pre_hooks, "pre_copy")
         yield

@@ -12,7 +12,7 @@ from aiohttp import web
 from common.api import http
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.identity.tls import Peer
-from common.model import VolumeHome
+from common.model import VolumePlacement
 from common.net.keepalive import enable_keepalive
 from worker.engine.container.waiters import RecurringEvent
 from worker.images.p2p.server import PeerRoute
@@ -40,7 +40,7 @@ class ReplicaReceiver:
     def __init__(
         self,
         shelf: ReplicaStore,
-        home: Callable[[str], VolumeHome | None],
+        home: Callable[[str], VolumePlacement | None],
         told: RecurringEvent[None],
         changed: Callable[[], None],
     ) -> None:
@@ -71,7 +71,7 @@ class ReplicaReceiver:
             async with asyncio.timeout(_ASSIGNMENT_WAIT_TIMEOUT):
                 while (
                     placement := self._get_placement(request.match_info["name"])
-                ) is None or placement.node_id != peer.node_id:
+                ) is None or placement.primary != peer.node_id:
                     await self._placements_changed.next_occurrence()
         name = self._authorize(request, peer)
         async with self._replica_store.locks[name]:
@@ -84,7 +84,7 @@ class ReplicaReceiver:
             raise InvalidArgument(f"the fingerprint key must be {FINGERPRINT_KEY_SIZE} bytes long")
         async with self._replica_store.locks[name]:
             return await http.stream_response(
-                request, self._replica_store.stream_manifest(name, key), "application/octet-stream", whole=True
+                request, self._replica_store.stream_manifest(name, key), "application/octet-stream", must_complete=True
             )
 
     async def _handle_segment(self, request: web.Request, peer: Peer) -> web.Response:
@@ -107,15 +107,15 @@ class ReplicaReceiver:
             raise InvalidArgument(f"invalid sync commit: {error}") from None
         async with self._replica_store.locks[name]:
             placement = self._get_placement(name)
-            if placement is None or placement.number != commit.kept.number:
+            if placement is None or placement.epoch != commit.metadata.epoch:
                 raise Conflict(f"the primary of volume {name} has changed", ("volume", name))
             await self._replica_store.commit(name, request.match_info["run"], commit)
         self._on_commit()
         return http.empty_response()
 
 
-def require_primary(name: str, placement: VolumeHome | None, node_id: str) -> None:
-    if placement is None or placement.node_id != node_id:
+def require_primary(name: str, placement: VolumePlacement | None, node_id: str) -> None:
+    if placement is None or placement.primary != node_id:
         raise Forbidden(
             f"node {node_id} is not allowed to replicate volume {name} to this node: it is not the assigned primary",
             ("node", node_id),

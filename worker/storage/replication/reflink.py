@@ -30,7 +30,7 @@ class ReflinkSnapshot:
             _, before = manifest.advance_to(item.path)
             status = item.status
             assert status is not None
-            same = before is not None and (before.inode, before.changed) == (status.st_ino, status.st_ctime_ns)
+            same = before is not None and (before.inode, before.ctime_ns) == (status.st_ino, status.st_ctime_ns)
             if same and status.st_ctime_ns < manifest.since:
                 self._walk_entries.append(item.path)
                 continue
@@ -41,13 +41,13 @@ class ReflinkSnapshot:
                 self._clone(item, len(self._entries) - 1)
 
     def _clone(self, item: WalkEntry, number: int) -> None:
-        fd = os.open(item.name, READ_FLAGS, dir_fd=item.folder)
+        fd = os.open(item.name, READ_FLAGS, dir_fd=item.dir_fd)
         try:
             reflink_file(fd, self._clone_directory / str(number))
         finally:
             os.close(fd)
 
-    def walk(self, moved: Callable[[], None]) -> Iterator[WalkEntry]:
+    def walk(self, on_change: Callable[[], None]) -> Iterator[WalkEntry]:
         for item in self._walk_entries:
             yield WalkEntry(item, b"", -1, None) if isinstance(item, bytes) else item
 

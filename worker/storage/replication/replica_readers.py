@@ -22,7 +22,7 @@ class ReplicaReaders:
         """Lock the replica and yield its directory. Raises Unavailable if it is older than `since`, or if the read is interrupted."""
         async with self._replica_store.locks[name]:
             metadata = await self._replica_store.prepare_for_sync(name)
-            if metadata is None or metadata.taken < since:
+            if metadata is None or metadata.taken_at < since:
                 raise Unavailable(f"the replica of volume {name} is incomplete or too old", ("volume", name))
             try:
                 async with asyncio.timeout(None) as scope:

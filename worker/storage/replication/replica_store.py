@@ -41,8 +41,8 @@ class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
     """Identifies the snapshot that a replica holds. The primary chooses `id`, and `labels` are the volume's labels."""
 
     id: str
-    number: int
-    taken: datetime
+    epoch: int = msgspec.field(name="number")
+    taken_at: datetime = msgspec.field(name="taken")
     size: int = 0
     labels: dict[str, str] = {}
 
@@ -50,7 +50,7 @@ class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
 class SyncCommit(msgspec.Struct, frozen=True, kw_only=True):
     """Completes a sync. `metadata` describes the new snapshot, and `passes` lists the number of each pass's last segment."""
 
-    kept: ReplicaMetadata
+    metadata: ReplicaMetadata = msgspec.field(name="kept")
     passes: list[int]
 
 
@@ -123,7 +123,7 @@ class ReplicaStore:
         await remove_tree(scratch)
         scratch.mkdir()
         async with start_scanner(
-            path / _DATA_DIR, None, (), scratch, key, lambda segment: None, timeless=True
+            path / _DATA_DIR, None, (), scratch, key, lambda segment: None, ignore_timestamps=True
         ) as scanner:
             await scanner.start_pass(manifest)
             await scanner.finish_pass()
@@ -187,11 +187,11 @@ class ReplicaStore:
         with translate_disk_full(f"a replica of volume {name}"):
             if self.get(name) is None:
                 await asyncio.to_thread(_sync_filesystem, path / _DATA_DIR)
-                self._save_metadata(name, commit.kept)
+                self._save_metadata(name, commit.metadata)
                 await remove_tree(sync_dir)
                 return
             if not commit.passes or not commit.passes[-1]:
-                self._save_metadata(name, commit.kept, durable=commit.kept.id != self._snapshot_id(name))
+                self._save_metadata(name, commit.metadata, durable=commit.metadata.id != self._snapshot_id(name))
                 return
             require_free_space(path, sum(segment.stat().st_size for segment in sync_dir.iterdir()))
             await asyncio.to_thread(_sync_filesystem, sync_dir)
@@ -200,14 +200,14 @@ class ReplicaStore:
 
     async def _apply_sync(self, name: str, sync_dir: Path) -> None:
         commit = msgspec.json.decode((sync_dir / _COMMIT_FILE).read_bytes(), type=SyncCommit)
-        if self.get(name) != commit.kept:
+        if self.get(name) != commit.metadata:
             await run_child_job(
                 "apply",
                 folder=str(self._ensure_replica_dir(name) / _DATA_DIR),
                 parts=str(sync_dir),
                 passes=commit.passes,
             )
-            self._save_metadata(name, commit.kept)
+            self._save_metadata(name, commit.metadata)
         await remove_tree(sync_dir)
 
     def _snapshot_id(self, name: str) -> str:

@@ -23,7 +23,7 @@ from common.aio.timeouts import wait_event
 from common.api.metrics import MetricsPage
 from common.errors import ShoalError, Unavailable
 from common.ids import hex_id
-from common.model import Task, VolumeHome, VolumeHomeSpec, VolumeState
+from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
 from worker.engine.container.waiters import RecurringEvent
 from worker.host.locks import KeyedLocks
 from worker.host.node import Engine
@@ -76,7 +76,7 @@ class VolumeReplicator:
         self._replica_store = ReplicaStore(engine.volumes.replicas_dir, self._find_seed_data)
         self.replica_readers = ReplicaReaders(self._replica_store)
         self._loaded = asyncio.Event()
-        self._placements: Mapping[str, VolumeHome] = {}  # by volume name
+        self._placements: Mapping[str, VolumePlacement] = {}  # by volume name
         self._tasks: Mapping[str, Task] = {}  # by ID
         self._reconcile_needed = asyncio.Event()
         self._placements_changed: RecurringEvent[None] = RecurringEvent()
@@ -89,14 +89,14 @@ class VolumeReplicator:
         self._pinned_replicas: dict[str, str] = {}  # by volume: the node that is backing up its replica
         self._locks = KeyedLocks()  # serialize work on each local volume
         self._sync_slots = asyncio.Semaphore(max(1, (os.cpu_count() or 1) // 2))
-        engine.volumes.number_of = self._primary_epoch
+        engine.volumes.epoch_for = self._primary_epoch
 
     def routes(self) -> Sequence[PeerRoute]:
         return ReplicaReceiver(
             self._replica_store, self._replica_placement, self._placements_changed, self.changed.set
         ).routes()
 
-    def set_desired(self, placements: Mapping[str, VolumeHome], tasks: Mapping[str, Task] | None = None) -> None:
+    def set_desired(self, placements: Mapping[str, VolumePlacement], tasks: Mapping[str, Task] | None = None) -> None:
         """Apply this node's assignments. The keys of `placements` are ignored. `tasks`, keyed by ID, declare the volumes' hooks."""
         self._tasks = tasks or {}
         self._placements = {placement.spec.name: placement for placement in placements.values()}
@@ -111,9 +111,9 @@ class VolumeReplicator:
         records, replicas = self._engine.volumes.epoch_records(), self._replica_store.get_all()
         aside: dict[str, list[str]] = {}
         for name, record in records.items():
-            if record.former:
-                aside.setdefault(record.former, []).append(name)
-        local = {name for name, record in records.items() if not record.former}
+            if record.original_name:
+                aside.setdefault(record.original_name, []).append(name)
+        local = {name for name, record in records.items() if not record.original_name}
         return {
             name: self._volume_state(name, sorted(aside.get(name, ())))
             for name in {*self._placements, *local, *replicas, *aside}
@@ -121,11 +121,11 @@ class VolumeReplicator:
 
     def _volume_state(self, name: str, aside: list[str]) -> VolumeState:
         record, replica = self._engine.volumes.epoch_records().get(name), self._replica_store.get(name)
-        state = VolumeState(aside=aside, trouble=self._errors.get(name, ""))
+        state = VolumeState(preserved_volumes=aside, error=self._errors.get(name, ""))
         if replica is not None:
-            return replace(state, number=replica.number, taken=replica.taken, size=replica.size)
-        if record is not None and not record.former:
-            return replace(state, number=record.number, size=self._sizes.get(name, 0))
+            return replace(state, epoch=replica.epoch, taken_at=replica.taken_at, size=replica.size)
+        if record is not None and not record.original_name:
+            return replace(state, epoch=record.epoch, size=self._sizes.get(name, 0))
         return state
 
     def collect_metrics(self) -> MetricsPage:
@@ -147,26 +147,26 @@ class VolumeReplicator:
             if placement := self._placements.get(name):
                 await self._ensure_volume_ready(placement)
 
-    async def _ensure_volume_ready(self, placement: VolumeHome) -> None:
+    async def _ensure_volume_ready(self, placement: VolumePlacement) -> None:
         name = placement.spec.name
-        if placement.node_id != self._node_id():
+        if placement.primary != self._node_id():
             raise Unavailable(f"the primary of volume {name} is another node", ("volume", name))
         if placement.closed:
             raise Unavailable(f"volume {name} is being moved to another node", ("volume", name))
         record = self._engine.volumes.epoch_records().get(name)
         # skip the lock otherwise: a sync may hold it
-        if record is None or record.number != placement.number or record.given:
+        if record is None or record.epoch != placement.epoch or record.handover:
             await self._become_primary(placement)
 
-    def _needs_promotion(self, placement: VolumeHome) -> bool:
+    def _needs_promotion(self, placement: VolumePlacement) -> bool:
         """Return whether this node is the primary but its volume does not hold this epoch's data yet, and must not be replicated."""
         record = self._engine.volumes.epoch_records().get(placement.spec.name)
         is_older = (
-            record.number < placement.number
+            record.epoch < placement.epoch
             if record is not None
             else self._replica_store.get(placement.spec.name) is not None
         )
-        return placement.node_id == self._node_id() and is_older
+        return placement.primary == self._node_id() and is_older
 
     async def _retry_promotion(self, name: str) -> None:
         """Retry promotion without waiting for a task: a stopped service's volume must still be backed up, replicated and moved."""
@@ -178,45 +178,45 @@ class VolumeReplicator:
                 self._record_error(name, str(error))
             await asyncio.sleep(_RETRY_DELAY if self._needs_promotion(placement) else 0)
 
-    async def _become_primary(self, placement: VolumeHome) -> None:
+    async def _become_primary(self, placement: VolumePlacement) -> None:
         """Make the newest local data, whether the replica or the existing volume, the volume of the current epoch."""
         name = placement.spec.name
         async with self._locks[name], self._replica_store.locks[name]:
             record = self._engine.volumes.epoch_records().get(name)
-            if record is not None and record.number == placement.number:
-                self._engine.volumes.record_epoch(name, placement.number)
+            if record is not None and record.epoch == placement.epoch:
+                self._engine.volumes.record_epoch(name, placement.epoch)
                 return
             replica = await self._replica_store.recover(name)
-            if replica is not None and (record is None or record.number < replica.number):
+            if replica is not None and (record is None or record.epoch < replica.epoch):
                 await self._wait_until_promotable(name)
                 await self._promote_replica(placement, replica)
             elif self._volume_exists(name):
-                self._engine.volumes.record_epoch(name, placement.number)
+                self._engine.volumes.record_epoch(name, placement.epoch)
                 await self._replica_store.delete(name)  # the replica is older than the volume, or incomplete
         self.changed.set()
 
-    async def _promote_replica(self, placement: VolumeHome, replica: ReplicaMetadata) -> None:
+    async def _promote_replica(self, placement: VolumePlacement, replica: ReplicaMetadata) -> None:
         name = placement.spec.name
         if self._volume_exists(name):
             await release_volume(self._engine, name)
-            await self._engine.volumes.set_aside(name, placement.number)
+            await self._engine.volumes.set_aside(name, placement.epoch)
         await self._engine.volumes.create_from_replica(name, self._replica_store.data_dir(name), replica.labels)
         await self._replica_store.delete(name)
-        log.info("promoted replica to primary", volume=name, home=placement.number, taken=replica.taken.isoformat())
+        log.info("promoted replica to primary", volume=name, home=placement.epoch, taken=replica.taken_at.isoformat())
 
     def _volume_exists(self, name: str) -> bool:
         return any(info.name == name for info in self._engine.volumes.list())
 
     def _primary_epoch(self, name: str) -> int:
         placement = self._placements.get(name)
-        return placement.number if placement is not None and placement.node_id == self._node_id() else 0
+        return placement.epoch if placement is not None and placement.primary == self._node_id() else 0
 
     def _find_seed_data(self, name: str) -> Path | None:
         """Return the volume's most recently set-aside data, if any. Much of it may still match, so it can seed a new replica."""
         candidates = [
-            (record.number, aside)
+            (record.epoch, aside)
             for aside, record in self._engine.volumes.epoch_records().items()
-            if record.former == name
+            if record.original_name == name
         ]
         return Path(self._engine.volumes.get(max(candidates)[1]).mountpoint) if candidates else None
 
@@ -224,14 +224,14 @@ class VolumeReplicator:
         """Raise Forbidden unless `node_id` is the volume's primary and this node holds one of its replicas."""
         require_primary(name, self._replica_placement(name), node_id)
 
-    def _replica_placement(self, name: str) -> VolumeHome | None:
+    def _replica_placement(self, name: str) -> VolumePlacement | None:
         """Return the volume's placement if this node should hold a replica of it."""
         placement = self._placements.get(name)
         return placement if placement is not None and self._is_replica_node(placement) else None
 
-    def _is_replica_node(self, placement: VolumeHome) -> bool:
+    def _is_replica_node(self, placement: VolumePlacement) -> bool:
         local_id = self._node_id()
-        return placement.node_id != local_id and local_id in (*placement.copies, placement.moving)
+        return placement.primary != local_id and local_id in (*placement.replicas, placement.move_target)
 
     # -- sending
 
@@ -243,22 +243,25 @@ class VolumeReplicator:
         if self._needs_promotion(placement):
             raise Unavailable(f"the replica of volume {name} has not been promoted on this node yet", ("volume", name))
         started = datetime.now(UTC)
-        result = await self._sync_replicas(placement, [node_id], awaited=True)
+        result = await self._sync_replicas(placement, [node_id], blocks_services=True)
         if node_id in result.failed:
             raise Unavailable(describe_errors(result.failed[node_id]))
-        self._engine.volumes.record_epoch(
-            name, placement.number, VolumeHandover(node_id, placement.number + 1, started)
-        )
+        self._engine.volumes.record_epoch(name, placement.epoch, VolumeHandover(node_id, placement.epoch + 1, started))
 
     async def _sync_replicas(
-        self, placement: VolumeHome, node_ids: Sequence[str], *, awaited: bool = False
+        self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
     ) -> SyncResult:
         name, peers = placement.spec.name, self._engine.sharing.peers
         nodes = [ReplicaClient(peers, id, placement.addresses.get(id, ""), name) for id in node_ids]
         sync = VolumeSync(
-            self._engine, placement, nodes, lambda: self._tasks, self._last_syncs.get(name), awaited=awaited
+            self._engine,
+            placement,
+            nodes,
+            lambda: self._tasks,
+            self._last_syncs.get(name),
+            blocks_services=blocks_services,
         )
-        slot = nullcontext() if awaited else self._sync_slots  # a move must not queue behind other volumes
+        slot = nullcontext() if blocks_services else self._sync_slots  # a move must not queue behind other volumes
         async with self._locks[name], slot, peers.use():
             try:
                 result = await sync.run()
@@ -295,9 +298,9 @@ class VolumeReplicator:
         Raises Unavailable.
         """
         placement = self._placements.get(name)
-        spec = placement.spec if placement and placement.node_id == self._node_id() else VolumeHomeSpec(name=name)
+        spec = placement.spec if placement and placement.primary == self._node_id() else VolumePlacementSpec(name=name)
         async with (
-            self._locks[name] if spec.before or spec.behind else nullcontext(),
+            self._locks[name] if spec.pre_copy or spec.post_copy else nullcontext(),
             copy_hooks(self._engine, spec, self._tasks),
         ):
             yield spec.pause
@@ -326,10 +329,12 @@ class VolumeReplicator:
                     event.set()
                 await wait_event(_RETRY_DELAY if await self._clean_up() else None, self._reconcile_needed)
 
-    def _sync_destinations(self, placement: VolumeHome | None) -> list[str]:
-        if placement is None or placement.node_id != self._node_id() or placement.closed:
+    def _sync_destinations(self, placement: VolumePlacement | None) -> list[str]:
+        if placement is None or placement.primary != self._node_id() or placement.closed:
             return []
-        return [*dict.fromkeys(id for id in (*placement.copies, placement.moving) if id and id != placement.node_id)]
+        return [
+            *dict.fromkeys(id for id in (*placement.replicas, placement.move_target) if id and id != placement.primary)
+        ]
 
     async def _run_sync_loop(self, name: str) -> None:
         """Sync the volume periodically.
@@ -341,7 +346,7 @@ class VolumeReplicator:
         while True:
             wakeup.clear()
             placement, started, delay = self._placements.get(name), time.monotonic(), SYNC_INTERVAL
-            moving = placement.moving if placement else ""
+            moving = placement.move_target if placement else ""
             node_ids = [id for id in self._sync_destinations(placement) if id != self._pinned_replicas.get(name)]
             if not self._volume_exists(name) or (placement and self._needs_promotion(placement)):
                 delay = _RETRY_DELAY
@@ -355,10 +360,10 @@ class VolumeReplicator:
                 placement = self._placements.get(name)
                 if {*self._sync_destinations(placement)} - {*node_ids}:
                     due = 0.0
-                if placement and placement.moving and placement.moving != moving:
+                if placement and placement.move_target and placement.move_target != moving:
                     due = self._cooldown_until[name] = 0.0  # a move is waiting, and the tasks stop soon anyway
 
-    async def _try_sync(self, placement: VolumeHome, node_ids: Sequence[str]) -> str:
+    async def _try_sync(self, placement: VolumePlacement, node_ids: Sequence[str]) -> str:
         """Sync the replicas. Return an error message, or "" if all of them were updated."""
         try:
             result = await self._sync_replicas(placement, node_ids)
@@ -385,44 +390,44 @@ class VolumeReplicator:
                 retry = True
         return retry
 
-    async def _clean_up_volume(self, name: str, placement: VolumeHome) -> None:
-        if placement.node_id == self._node_id():
+    async def _clean_up_volume(self, name: str, placement: VolumePlacement) -> None:
+        if placement.primary == self._node_id():
             if (
                 self._volume_exists(name)
                 and name not in self._engine.volumes.epoch_records()
                 and self._replica_store.get(name) is None
             ):
-                self._engine.volumes.record_epoch(name, placement.number)  # the volume predates its placement
+                self._engine.volumes.record_epoch(name, placement.epoch)  # the volume predates its placement
                 self.changed.set()
             return
         record = self._engine.volumes.epoch_records().get(name)
-        if record is not None and record.number < placement.number:
+        if record is not None and record.epoch < placement.epoch:
             async with self._locks[name], self._replica_store.locks[name]:
                 await self._demote(name, placement)
             self._record_error(name, "")
         if name in self._replica_store.get_all() and not self._is_replica_node(placement):
             async with self._replica_store.locks[name]:
                 replica = self._replica_store.get(name)
-                if replica is None or replica.number <= placement.number:
+                if replica is None or replica.epoch <= placement.epoch:
                     await self._replica_store.delete(name)
                     self.changed.set()
 
-    async def _demote(self, name: str, placement: VolumeHome) -> None:
+    async def _demote(self, name: str, placement: VolumePlacement) -> None:
         """Turn a former primary's volume into a replica if the new primary received all of its data. Otherwise, set it aside."""
         volumes = self._engine.volumes
         await release_volume(self._engine, name)
-        handover = volumes.epoch_records()[name].given
+        handover = volumes.epoch_records()[name].handover
         if (
             handover is None
-            or (handover.to, handover.number) != (placement.node_id, placement.number)
+            or (handover.to, handover.epoch) != (placement.primary, placement.epoch)
             or has_writer_since(self._engine, name, handover.at)
         ):
-            aside = await volumes.set_aside(name, placement.number)
+            aside = await volumes.set_aside(name, placement.epoch)
             log.warning("set aside volume data from a former primary", volume=name, aside=aside)
             return
         labels, size = labels_for_replica(volumes.get(name)), self._sizes.get(name, 0)
         metadata = ReplicaMetadata(
-            id=hex_id()[:16], number=handover.number - 1, taken=handover.at, size=size, labels=labels
+            id=hex_id()[:16], epoch=handover.epoch - 1, taken_at=handover.at, size=size, labels=labels
         )
         await self._replica_store.adopt_volume(name, metadata, lambda path: volumes.move_out(name, path))
 
@@ -431,7 +436,7 @@ class VolumeReplicator:
         while True:
             for name, placement in self._placements.items():
                 if (
-                    placement.node_id == self._node_id()
+                    placement.primary == self._node_id()
                     and not self._sync_destinations(placement)
                     and self._volume_exists(name)
                 ):

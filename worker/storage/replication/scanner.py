@@ -27,7 +27,14 @@ from worker.storage.replication.manifest import (
     ManifestReader,
     ManifestWriter,
 )
-from worker.storage.replication.steps import Data, Finished, Gone, Hole, Made, SegmentWriter
+from worker.storage.replication.steps import (
+    CreateStep,
+    PunchHoleStep,
+    RemoveStep,
+    SegmentWriter,
+    SetMetadataStep,
+    WriteStep,
+)
 from worker.storage.replication.walk import ScanSource, WalkEntry
 
 _READ_SIZE = 64 * BLOCK_SIZE
@@ -68,16 +75,16 @@ class VolumeScanner:
         self._dirty_directories: set[bytes] = set()  # directories with a changed child
         self._last_removed_path = b""
 
-    def run(self, new: Path, key: bytes, *, sync: int | None = None, timeless: bool = False) -> ScanResult:
+    def run(self, new: Path, key: bytes, *, sync_fd: int | None = None, ignore_timestamps: bool = False) -> ScanResult:
         """Scan the source and write `manifest`, which `close` then finalizes.
         The file system of `sync_fd` is synced first. Set `ignore_timestamps` if its timestamps do not reveal all writes.
         """
         started, offset, steps = time.monotonic(), _wall_clock_offset(), self._segments.step_count
         self._since = self._previous_manifest.since
-        if sync is not None:
+        if sync_fd is not None:
             self._since = time.time_ns() - _TIMESTAMP_SLACK_NS
-            syncfs(sync)
-        if timeless:
+            syncfs(sync_fd)
+        if ignore_timestamps:
             self._since = 0
         self._fingerprinter = BlockFingerprinter(key)
         self._manifest_writer = ManifestWriter(new, key)
@@ -108,10 +115,10 @@ class VolumeScanner:
                 raise
             self._is_consistent = False
             self._mark_parent_dirty(item.path)
-            self._segments.add(Gone(item.path))
+            self._segments.add(RemoveStep(item.path))
             return
         self._size += entry.size
-        self._is_consistent = self._is_consistent and entry.changed < self._since
+        self._is_consistent = self._is_consistent and entry.ctime_ns < self._since
         self._manifest_writer.add(entry)
 
     def _scan_entry(
@@ -127,11 +134,14 @@ class VolumeScanner:
             return entry  # fast path for unchanged files
         is_file = entry.is_file if entry is not None else not first and _is_regular_file(item)
         if is_file and (
-            entry is None or any(not remote or remote.marks != entry.marks or remote.first for remote in remotes)
+            entry is None
+            or any(
+                not remote or remote.fingerprints != entry.fingerprints or remote.hardlink_source for remote in remotes
+            )
         ):
             return self._diff_file(item, remotes)
         if entry is None:
-            entry = replace(self._source.read_entry(item), first=first)
+            entry = replace(self._source.read_entry(item), hardlink_source=first)
         if entry.is_directory:
             self._enter_directory(entry, remotes)
         else:
@@ -141,13 +151,17 @@ class VolumeScanner:
     def _is_unchanged(self, previous: ManifestEntry, first: bytes, status: os.stat_result | None) -> bool:
         if status is None:
             return True
-        same = (previous.inode, previous.changed, previous.first) == (status.st_ino, status.st_ctime_ns, first)
-        return same and previous.changed < self._previous_manifest.since
+        same = (previous.inode, previous.ctime_ns, previous.hardlink_source) == (
+            status.st_ino,
+            status.st_ctime_ns,
+            first,
+        )
+        return same and previous.ctime_ns < self._previous_manifest.since
 
     def _find_hardlink_source(self, item: WalkEntry, previous: ManifestEntry | None) -> bytes:
         """Return the path at which the walk first saw this inode, or b"" if this is the first."""
         if item.status is None:
-            return previous.first if previous is not None else b""
+            return previous.hardlink_source if previous is not None else b""
         if item.status.st_nlink == 1 or not _is_regular_file(item):
             return b""
         first = self._hardlink_sources.setdefault((item.status.st_dev, item.status.st_ino), item.path)
@@ -173,26 +187,28 @@ class VolumeScanner:
             if not self._last_removed_path or not entry.path.startswith(self._last_removed_path + b"/"):
                 self._last_removed_path = entry.path
                 self._mark_parent_dirty(entry.path)
-                self._segments.add(Gone(entry.path))
+                self._segments.add(RemoveStep(entry.path))
 
     def _mark_parent_dirty(self, path: bytes) -> None:
         self._dirty_directories.add(path.rpartition(b"/")[0])
 
-    def _emit_create(self, entry: ManifestEntry, *, anew: bool = False) -> None:
+    def _emit_create(self, entry: ManifestEntry, *, recreate: bool = False) -> None:
         self._mark_parent_dirty(entry.path)
-        self._segments.add(Made(_strip_manifest_fields(entry), anew))
+        self._segments.add(CreateStep(_strip_manifest_fields(entry), recreate))
 
     def _diff_metadata(self, entry: ManifestEntry, remotes: Sequence[ManifestEntry | None]) -> None:
         """Emit the steps for a link, a special file, or a regular file whose content is unchanged."""
         if (
             any(remote is None or _immutable_attributes(remote) != _immutable_attributes(entry) for remote in remotes)
-            or entry.first in self._recreated_files
+            or entry.hardlink_source in self._recreated_files
         ):
             self._emit_create(entry)
-        elif entry.first or all(remote is not None and remote.metadata() == entry.metadata() for remote in remotes):
+        elif entry.hardlink_source or all(
+            remote is not None and remote.metadata() == entry.metadata() for remote in remotes
+        ):
             return
-        if not entry.first:
-            self._segments.add(Finished(_strip_manifest_fields(entry)))
+        if not entry.hardlink_source:
+            self._segments.add(SetMetadataStep(_strip_manifest_fields(entry)))
 
     def _enter_directory(self, entry: ManifestEntry, remotes: Sequence[ManifestEntry | None]) -> None:
         if any(remote is None or not remote.is_directory for remote in remotes):
@@ -206,7 +222,7 @@ class VolumeScanner:
         while self._directory_stack and (path is None or not _is_beneath(path, self._directory_stack[-1][0].path)):
             entry, differs = self._directory_stack.pop()
             if differs or entry.path in self._dirty_directories:
-                self._segments.add(Finished(_strip_manifest_fields(entry)))
+                self._segments.add(SetMetadataStep(_strip_manifest_fields(entry)))
             self._dirty_directories.discard(entry.path)
 
     # -- content
@@ -215,15 +231,17 @@ class VolumeScanner:
         fd, entry = self._source.open(item)
         try:
             if any(remote is None or not remote.is_file for remote in remotes):
-                self._emit_create(entry, anew=any(remote is not None and remote.first for remote in remotes))
+                self._emit_create(
+                    entry, recreate=any(remote is not None and remote.hardlink_source for remote in remotes)
+                )
                 self._recreated_files.add(entry.path)
             before = self._segments.step_count
-            hashes = [remote.marks if remote is not None and remote.is_file else b"" for remote in remotes]
+            hashes = [remote.fingerprints if remote is not None and remote.is_file else b"" for remote in remotes]
             entry = self._diff_content(fd, entry, hashes)
             if self._segments.step_count > before or any(
                 remote is None or remote.metadata() != entry.metadata() for remote in remotes
             ):
-                self._segments.add(Finished(_strip_manifest_fields(entry)))
+                self._segments.add(SetMetadataStep(_strip_manifest_fields(entry)))
             return entry
         finally:
             os.close(fd)
@@ -256,7 +274,7 @@ class VolumeScanner:
             position += hole or len(view)
             if view and len(view) < _READ_SIZE:
                 break
-        return replace(entry, marks=bytes(all_hashes), size=position)
+        return replace(entry, fingerprints=bytes(all_hashes), size=position)
 
     def _emit_changed_blocks(
         self, path: bytes, position: int, length: int, hashes: bytes, remotes: Sequence[bytes], view: memoryview
@@ -268,14 +286,14 @@ class VolumeScanner:
         for index in range(0, len(hashes) + FINGERPRINT_SIZE, FINGERPRINT_SIZE):
             digest = hashes[index : index + FINGERPRINT_SIZE]
             differs = digest and any(remote[index : index + FINGERPRINT_SIZE] != digest for remote in remotes)
-            next_kind = None if not differs else Hole if digest == ZERO_FINGERPRINT else Data
+            next_kind = None if not differs else PunchHoleStep if digest == ZERO_FINGERPRINT else WriteStep
             if next_kind is kind:
                 continue
             start, end = run_start // FINGERPRINT_SIZE * BLOCK_SIZE, min(index // FINGERPRINT_SIZE * BLOCK_SIZE, length)
-            if kind is Hole:
-                self._segments.add(Hole(path, position + start, end - start))
-            elif kind is Data:
-                self._segments.add(Data(path, position + start, end - start), view[start:end])
+            if kind is PunchHoleStep:
+                self._segments.add(PunchHoleStep(path, position + start, end - start))
+            elif kind is WriteStep:
+                self._segments.add(WriteStep(path, position + start, end - start), view[start:end])
             run_start, kind = index, next_kind
 
 
@@ -289,12 +307,12 @@ def _wall_clock_offset() -> int:
 
 
 def _strip_manifest_fields(entry: ManifestEntry) -> ManifestEntry:
-    return replace(entry, marks=b"", inode=0, changed=0)
+    return replace(entry, fingerprints=b"", inode=0, ctime_ns=0)
 
 
 def _immutable_attributes(entry: ManifestEntry) -> tuple[object, ...]:
     """Return the attributes that cannot be changed without recreating the object."""
-    return entry.file_type, entry.first, entry.target, entry.device
+    return entry.file_type, entry.hardlink_source, entry.target, entry.device
 
 
 def _is_beneath(path: bytes, directory: bytes) -> bool:

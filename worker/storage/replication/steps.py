@@ -28,20 +28,20 @@ class Step(msgspec.Struct, frozen=True, array_like=True, tag=True):
     pass
 
 
-class Gone(Step, frozen=True, array_like=True):
+class RemoveStep(Step, frozen=True, array_like=True, tag="Gone"):
     """Removes `path`."""
 
     path: bytes
 
 
-class Made(Step, frozen=True, array_like=True):
+class CreateStep(Step, frozen=True, array_like=True, tag="Made"):
     """Creates an object of the entry's type. `recreate` forces a new inode, because the existing one may have other hard links."""
 
     entry: ManifestEntry
-    anew: bool = False
+    recreate: bool = False
 
 
-class Data(Step, frozen=True, array_like=True):
+class WriteStep(Step, frozen=True, array_like=True, tag="Data"):
     """Writes the `length` bytes that follow this step in the segment to `path`, at `offset`."""
 
     path: bytes
@@ -49,19 +49,19 @@ class Data(Step, frozen=True, array_like=True):
     length: int
 
 
-class Hole(Step, frozen=True, array_like=True):
+class PunchHoleStep(Step, frozen=True, array_like=True, tag="Hole"):
     path: bytes
     offset: int
     length: int
 
 
-class Finished(Step, frozen=True, array_like=True):
+class SetMetadataStep(Step, frozen=True, array_like=True, tag="Finished"):
     """Sets the entry's size, owner, mode, extended attributes and timestamps."""
 
     entry: ManifestEntry
 
 
-AnyStep = Gone | Made | Data | Hole | Finished
+AnyStep = RemoveStep | CreateStep | WriteStep | PunchHoleStep | SetMetadataStep
 
 
 class SegmentWriter:

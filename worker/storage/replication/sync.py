@@ -21,7 +21,7 @@ import aiohttp
 
 from common.errors import ShoalError, Unavailable, leaf_exceptions
 from common.ids import hex_id
-from common.model import Task, VolumeHome
+from common.model import Task, VolumePlacement
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS
 from worker.host.host import filesystem_type
 from worker.host.node import Engine
@@ -52,10 +52,10 @@ _MAX_FROZEN_SPEEDUP = 2
 class SyncResult(NamedTuple):
     """Describes a finished sync. `size` is in bytes, `failed` is keyed by node ID, and `signature` is from the start of the sync."""
 
-    taken: datetime
+    taken_at: datetime
     size: int
     failed: Mapping[str, Exception]
-    before: TreeSignature | None
+    signature: TreeSignature | None
 
 
 class VolumeSync:
@@ -66,19 +66,19 @@ class VolumeSync:
     def __init__(
         self,
         engine: Engine,
-        home: VolumeHome,
+        home: VolumePlacement,
         nodes: Sequence[ReplicaClient],
         get_tasks: Callable[[], Mapping[str, Task]],
         last: SyncResult | None = None,
         *,
-        awaited: bool = False,
+        blocks_services: bool = False,
     ) -> None:
         self._previous_result = last
-        self._blocks_services = awaited
+        self._blocks_services = blocks_services
         self._engine = engine
         self._name = name = home.spec.name
         self._spec = home.spec
-        self._epoch = home.number
+        self._epoch = home.epoch
         self._nodes = nodes
         self._get_tasks = get_tasks
         info = engine.volumes.get(name)
@@ -118,10 +118,10 @@ class VolumeSync:
         if previous and {*bases.values()} == {previous} and self._is_unchanged(signature, since):
             assert self._previous_result is not None
             await self._commit([*bases], self._build_metadata(previous.name, now, self._previous_result.size))
-            return self._previous_result._replace(taken=now, failed=self._failed)
+            return self._previous_result._replace(taken_at=now, failed=self._failed)
         sync_id = hex_id()[:16]
         uploader = SegmentUploader(sync_id, self._spool_dir / SEGMENTS_DIR, [*bases])
-        timeless = await asyncio.to_thread(filesystem_type, self._data_dir) in _UNRELIABLE_MTIME_FILESYSTEMS
+        ignore_timestamps = await asyncio.to_thread(filesystem_type, self._data_dir) in _UNRELIABLE_MTIME_FILESYSTEMS
         others = [*dict.fromkeys(bases.values())]
         async with (
             start_scanner(
@@ -131,8 +131,8 @@ class VolumeSync:
                 self._spool_dir,
                 key,
                 uploader.add,
-                timeless=timeless,
-                awaited=self._blocks_services,
+                ignore_timestamps=ignore_timestamps,
+                blocks_services=self._blocks_services,
             ) as scanner,
             uploader.uploading(),
         ):
@@ -146,11 +146,13 @@ class VolumeSync:
 
     def _is_unchanged(self, signature: TreeSignature | None, since: int) -> bool:
         """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
-        same = self._previous_result is not None and signature is not None and signature == self._previous_result.before
-        return same and signature is not None and signature.newest < since and not self._spec.before
+        same = (
+            self._previous_result is not None and signature is not None and signature == self._previous_result.signature
+        )
+        return same and signature is not None and signature.newest_ctime < since and not self._spec.pre_copy
 
     def _build_metadata(self, id: str, taken_at: datetime, size: int) -> ReplicaMetadata:
-        return ReplicaMetadata(id=id, number=self._epoch, taken=taken_at, size=size, labels=dict(self._labels))
+        return ReplicaMetadata(id=id, epoch=self._epoch, taken_at=taken_at, size=size, labels=dict(self._labels))
 
     async def _get_replica_manifest(self, node: ReplicaClient, key: bytes) -> Path | None:
         """Return the manifest of the node's replica, fetching it if it is not stored locally. Return None if the node fails."""
@@ -171,7 +173,7 @@ class VolumeSync:
         if self._blocks_services and not has_writer_since(self._engine, self._name, taken_at):
             return taken_at, result
         is_done = not result.steps or result.still or not self._spec.pause
-        if is_done and not self._spec.before:
+        if is_done and not self._spec.pre_copy:
             return taken_at, result
         previous = float("inf")
         while (
@@ -220,7 +222,7 @@ class VolumeSync:
         """
         for node in nodes:
             try:
-                await node.commit(metadata.id, SyncCommit(kept=metadata, passes=self._pass_boundaries))
+                await node.commit(metadata.id, SyncCommit(metadata=metadata, passes=self._pass_boundaries))
                 self._snapshot_ids[node.id] = metadata.id
             except TRANSFER_ERRORS as error:
                 self._failed[node.id] = error

@@ -27,7 +27,7 @@ class WalkEntry(NamedTuple):
 
     path: bytes
     name: bytes
-    folder: int
+    dir_fd: int
     status: os.stat_result | None
 
 
@@ -56,7 +56,7 @@ class LiveTree:
         return build_manifest_entry(entry, entry.status)
 
     def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
-        fd = os.open(found.name, READ_FLAGS, dir_fd=found.folder)
+        fd = os.open(found.name, READ_FLAGS, dir_fd=found.dir_fd)
         try:
             status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
@@ -116,13 +116,13 @@ def build_manifest_entry(entry: WalkEntry, status: os.stat_result) -> ManifestEn
         mode=status.st_mode,
         uid=status.st_uid,
         gid=status.st_gid,
-        modified=status.st_mtime_ns,
+        mtime_ns=status.st_mtime_ns,
         size=status.st_size if stat.S_ISREG(status.st_mode) else 0,
         device=status.st_rdev if is_device else 0,
-        target=os.readlink(entry.name, dir_fd=entry.folder) if is_link else b"",
-        attributes=_read_xattrs(b"/proc/self/fd/%d/%s" % (entry.folder, entry.name)),
+        target=os.readlink(entry.name, dir_fd=entry.dir_fd) if is_link else b"",
+        xattrs=_read_xattrs(b"/proc/self/fd/%d/%s" % (entry.dir_fd, entry.name)),
         inode=status.st_ino,
-        changed=status.st_ctime_ns,
+        ctime_ns=status.st_ctime_ns,
     )
 
 

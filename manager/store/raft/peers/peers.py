@@ -49,7 +49,7 @@ class TransportRuntime(msgspec.Struct, frozen=True):
 
     incarnation: str
     deliver: Callable[[Message], None]
-    lost: Callable[[str], None]
+    on_disconnect: Callable[[str], None]
     client: ManagerClient
     group: asyncio.TaskGroup
 
@@ -205,7 +205,7 @@ class Peers:
     def _on_stream_closed(self, stream: web.WebSocketResponse) -> None:
         sender = self._streams.pop(stream)
         if self._runtime is not None and sender and sender not in self._streams.values():
-            self._runtime.lost(sender)
+            self._runtime.on_disconnect(sender)
             if (endpoint := _configured_endpoint(self._config, sender))[0]:
                 self._endpoints[sender] = endpoint
 
@@ -255,7 +255,7 @@ class Peers:
             raise Conflict(
                 f"expected manager {hello.to} with incarnation {hello.to_incarnation!r}, but this is {self._member}"
             )
-        if hello.protocol < MIN_PROTOCOL_VERSION or hello.oldest > PROTOCOL_VERSION:
+        if hello.protocol < MIN_PROTOCOL_VERSION or hello.min_protocol > PROTOCOL_VERSION:
             raise Conflict(
                 f"managers {hello.sender} and {self._member} share no Raft protocol version: upgrade one release at a time"
             )

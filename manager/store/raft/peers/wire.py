@@ -27,7 +27,7 @@ class Hello(msgspec.Struct, frozen=True):
     to: str
     to_incarnation: str = msgspec.field(name="to_birth")
     protocol: int = PROTOCOL_VERSION
-    oldest: int = MIN_PROTOCOL_VERSION
+    min_protocol: int = msgspec.field(name="oldest", default=MIN_PROTOCOL_VERSION)
 
 
 class Welcome(msgspec.Struct, frozen=True):

@@ -15,7 +15,7 @@ def translate_services(**given: dict[str, Any]) -> dict[str, Any]:
     found = translate_project(
         "shop", {"services": {name: {"image": "x", **service} for name, service in given.items()}}
     )
-    assert found.faults == []
+    assert found.errors == []
     return found.services
 
 
@@ -58,7 +58,7 @@ def test_cyclic_and_unknown_dependencies_are_ignored_with_warning() -> None:
         "d": {"image": "x"},
     }
     found = translate_project("shop", {"services": given})
-    assert found.faults == []
+    assert found.errors == []
     assert found.notes == [
         "Ignoring services.a.depends_on.b: a would wait for itself: a → b → a",
         "Ignoring services.b.depends_on.a: b would wait for itself: b → a → b",
@@ -72,7 +72,7 @@ def test_dependency_on_service_in_inactive_profile_is_not_an_error(tmp_path: Pat
     text = "services: {a: {image: x, depends_on: [b]}, b: {image: x, profiles: [dev]}}"
     (tmp_path / "compose.yaml").write_text(text)
     compose, _ = apply_profiles(load_compose([str(tmp_path / "compose.yaml")], {}), "")
-    assert translate_project("shop", normalize_project(compose)).faults == []
+    assert translate_project("shop", normalize_project(compose)).errors == []
 
 
 @pytest.mark.parametrize("key", ["depends_on", "links"])
@@ -85,7 +85,7 @@ def test_misspelled_dependency_is_rejected_only_in_projects(tmp_path: Path, key:
     with pytest.raises(
         InvalidArgument, match=rf"services.a.{key}: service 'bd' is not in this file: did you mean 'db'\?"
     ):
-        apply_profiles(load_compose(path, {}, as_project=True), "")
+        apply_profiles(load_compose(path, {}, compose_mode=True), "")
     apply_profiles(load_compose(path, {}), "")
 
 
@@ -110,7 +110,7 @@ def test_dependency_resolution_is_linear_in_project_size() -> None:
 
     given = {f"s{i}": Counted(image="x", depends_on=[f"s{j}" for j in range(max(0, i - 5), i)]) for i in range(200)}
     found = translate_project("shop", {"services": given})
-    assert (found.faults, found.notes, len(found.services["s9"]["DependsOn"])) == ([], [], 5)
+    assert (found.errors, found.notes, len(found.services["s9"]["DependsOn"])) == ([], [], 5)
     assert Counted.reads <= 3 * len(given)
 
 

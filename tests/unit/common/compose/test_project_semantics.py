@@ -23,7 +23,7 @@ def service_spec(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
     """Return the ServiceSpec of a service with the given compose keys."""
     found = load_project(folder, f"services: {{a: {{image: x, {lines}}}, db: {{image: x}}}}\n{rest}")
     made = translate_project("shop", normalize_project(found.compose))
-    assert made.faults == []
+    assert made.errors == []
     return made.services["a"]
 
 
@@ -53,7 +53,7 @@ def test_string_command_is_split_like_the_docker_clients(
     """The expected values match the parsers of the real clients: go-shellwords and Google's shlex."""
     (tmp_path / "compose.yaml").write_text(f"services:\n  a:\n    image: x\n    command: |-\n      {command}\n")
     for as_project, expected in ((True, of_project), (False, of_stack)):
-        compose = load_compose([str(tmp_path / "compose.yaml")], {}, as_project=as_project)
+        compose = load_compose([str(tmp_path / "compose.yaml")], {}, compose_mode=as_project)
         if expected is None:
             with pytest.raises(InvalidArgument, match=r"services.a.command: .* write the command as a list"):
                 normalize_project(compose)

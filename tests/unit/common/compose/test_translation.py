@@ -6,14 +6,14 @@ import pytest
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.compose.project import translate_project
-from common.model import SECOND, BackupPlan, VolumeHomeSpec
+from common.model import SECOND, BackupSchedule, VolumePlacementSpec
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL
 from common.specs.volume_labels import parse_placement_spec
 
 
 def translation_errors(**sections: Any) -> list[tuple[str, str]]:
     """Return (key path, message) for each error in the project."""
-    return [(fault.where, fault.message) for fault in translate_project("shop", sections).faults]
+    return [(fault.where, fault.message) for fault in translate_project("shop", sections).errors]
 
 
 def test_all_errors_are_reported_together() -> None:
@@ -66,7 +66,7 @@ def test_error_paths_allow_dots_and_brackets_in_names(name: str) -> None:
 
 def test_valid_project_is_translated_without_errors() -> None:
     found = translate_project("shop", {"services": {"web": {"image": "web"}}, "secrets": {"key": {}}})
-    assert found.faults == found.notes == []
+    assert found.errors == found.notes == []
     assert found.services["web"]["Name"] == "shop_web"
     assert found.networks["default"]["Name"] == "shop_default"
     assert found.secrets["key"]["Name"] == "shop_key"
@@ -77,7 +77,7 @@ def test_a_bridge_becomes_an_overlay() -> None:
     networks = {"default": {"driver": "bridge", "driver_opts": options}}
     found = translate_project("shop", {"services": {"web": {"image": "web"}}, "networks": networks})
     network = found.networks["default"]
-    assert (found.faults, network["Driver"]) == ([], "overlay")
+    assert (found.errors, network["Driver"]) == ([], "overlay")
     assert network["Options"] == {"com.docker.network.driver.mtu": "1400"}
     assert [note.partition(": ")[0] for note in found.notes] == ["Ignoring networks.default.driver"]
 
@@ -107,7 +107,7 @@ def test_start_first_becomes_stop_first_with_anonymous_volume(labels: dict[str, 
 def test_start_first_is_rejected_if_two_tasks_would_write_one_volume(key: str) -> None:
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, key: {"order": "start-first"}}
     service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
-    (fault,) = translate_project("shop", {"services": {"db": service}, "volumes": {"data": {}}}).faults
+    (fault,) = translate_project("shop", {"services": {"db": service}, "volumes": {"data": {}}}).errors
     assert f"services.db.deploy.{key}.order: with start-first, two tasks would write to volume shop_data" in str(fault)
 
 
@@ -124,7 +124,7 @@ def test_start_first_is_rejected_if_two_tasks_would_write_one_volume(key: str) -
 def test_start_first_check_matches_the_manager_rule(mode: str, volume: dict[str, Any], refused: bool) -> None:
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, "mode": mode, "update_config": {"order": "start-first"}}
     service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
-    faults = translate_project("shop", {"services": {"db": service}, "volumes": {"data": volume}}).faults
+    faults = translate_project("shop", {"services": {"db": service}, "volumes": {"data": volume}}).errors
     assert ["two tasks would write" in str(fault) for fault in faults] == [True] * refused
 
 
@@ -155,14 +155,14 @@ def test_volume_replication_and_backup_options_become_labels() -> None:
     (mount,) = found.services["db"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
     labels = mount["VolumeOptions"]["Labels"]
     assert labels["shoal.pause"] == "off"
-    assert parse_placement_spec("shop_data", labels) == VolumeHomeSpec(
+    assert parse_placement_spec("shop_data", labels) == VolumePlacementSpec(
         name="shop_data",
         copies=2,
-        after=90 * SECOND,
+        failover_after=90 * SECOND,
         pause=False,
-        before=["pg_dump", "-f", "/data/a dump"],
-        behind=["rm", "/data/a dump"],
-        backup=BackupPlan(to="offsite", every=6 * 3600 * SECOND, keep={"daily": 7}),
+        pre_copy=["pg_dump", "-f", "/data/a dump"],
+        post_copy=["rm", "/data/a dump"],
+        backup=BackupSchedule(to="offsite", every=6 * 3600 * SECOND, keep={"daily": 7}),
     )
 
 

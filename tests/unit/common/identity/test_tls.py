@@ -36,7 +36,7 @@ def perform_handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str 
     assert len(done) == 2
     certificate = far.getpeercert()
     found = peer_from_certificate(certificate) if certificate else None
-    return found and replace(found, begin=0.0)
+    return found and replace(found, not_before=0.0)
 
 
 def test_peer_is_identified_by_its_certificate() -> None:

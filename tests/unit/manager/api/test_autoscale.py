@@ -29,7 +29,9 @@ async def simulate_autoscale(manager: Api, id: str, tasks: int) -> None:
     service = manager.store.view().get(Service, id)
     assert service is not None
     scaled = replace(service, spec=with_replica_count(service.spec, tasks), scaled_at=service.version.index)
-    await manager.store.commit([Put(replace(scaled, scaling=ScalingStatus(before=2, why="CPU at 140%, wanted 70%")))])
+    await manager.store.commit(
+        [Put(replace(scaled, scaling=ScalingStatus(previous_replicas=2, reason="CPU at 140%, wanted 70%")))]
+    )
 
 
 @pytest.mark.parametrize(
@@ -95,7 +97,7 @@ async def test_docker_client_update_preserves_the_rule(manager: Api) -> None:
 async def test_autoscaling_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
     [node] = manager.store.view().all(Node)
     engine = replace(node.description.engine, engine_version="0.1")
-    older = replace(node.description, task_fields=["domainname"], engine=engine, hostname="old")
+    older = replace(node.description, features=["domainname"], engine=engine, hostname="old")
     await manager.store.commit([Put(replace(node, description=older))])
     status, said = await manager.refused("POST", "/services/create", make_service_spec(**autoscaled_fields()))
     assert (status, said) == (

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from common.model import BackupPlan, BackupTarget, Node, VolumeHome, VolumeHomeSpec
+from common.model import BackupSchedule, BackupTarget, Node, VolumePlacement, VolumePlacementSpec
 from common.model.node import NodeStatus
 from common.protocol.backup_api import BACKUP_SITE_PATH, RESTORED_VOLUME_PATH, TARGETS_PATH
 from manager.store.base import Put
@@ -25,13 +25,13 @@ async def test_target_credentials_are_encrypted_and_never_returned(manager: Api)
         409,
         "a target named offsite is there already: remove it first, or choose another name",
     )
-    home = VolumeHome(id="h", spec=VolumeHomeSpec(name="data", backup=BackupPlan(to="offsite")))
+    home = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=BackupSchedule(to="offsite")))
     await manager.store.commit([Put(home)])
     status, said = await manager.refused("DELETE", f"{TARGETS_PATH}/offsite", None)
     assert (status, "by a plan (data)" in said) == (409, True)
-    found = manager.store.view().get(VolumeHome, "h")
+    found = manager.store.view().get(VolumePlacement, "h")
     assert found is not None
-    await manager.store.commit([Put(replace(found, spec=VolumeHomeSpec(name="data")))])
+    await manager.store.commit([Put(replace(found, spec=VolumePlacementSpec(name="data")))])
     assert await manager.call("DELETE", f"{TARGETS_PATH}/offsite") == (204, None)
     assert (await manager.refused("DELETE", f"{TARGETS_PATH}/offsite", None))[0] == 404
 
@@ -49,8 +49,8 @@ async def test_backup_runs_on_the_node_that_has_the_volume(manager: Api) -> None
         )
         for id, volumes in (("n2", ("data", "twice")), ("n3", ("data", "twice")))
     ]
-    plan = BackupPlan(to="offsite")
-    home = VolumeHome(id="h", spec=VolumeHomeSpec(name="data", backup=plan), node_id="n3")
+    plan = BackupSchedule(to="offsite")
+    home = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=plan), primary="n3")
     await manager.store.commit([*map(Put, others), Put(home)])
 
     async def resolve_node_and_key(**work: Any) -> tuple[str, str]:
@@ -71,7 +71,7 @@ async def test_restore_changes_the_primary_only_if_the_old_primary_is_down(manag
     assert own is not None
     own = replace(own, status=NodeStatus(state="ready"))
     lost = replace(own, id="n2", version=type(own.version)(), description=replace(own.description, hostname="n2"))
-    home = VolumeHome(id="h", spec=VolumeHomeSpec(name="data"), node_id="n2")
+    home = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data"), primary="n2")
     await manager.store.commit([Put(own), Put(lost), Put(home)])
     status, said = await manager.refused("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE})
     assert (status, "is at home on node n2: restore it there" in said) == (409, True)
@@ -82,6 +82,6 @@ async def test_restore_changes_the_primary_only_if_the_old_primary_is_down(manag
     assert (status, said) == (409, "node n2 is down: choose another one by --on")
     for _ in range(2):
         assert await manager.call("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE}) == (204, None)
-        after = manager.store.view().get(VolumeHome, "h")
+        after = manager.store.view().get(VolumePlacement, "h")
         assert after is not None
-        assert (after.node_id, after.number, [*after.states]) == (NODE, 2, ["n2"])
+        assert (after.primary, after.epoch, [*after.states]) == (NODE, 2, ["n2"])

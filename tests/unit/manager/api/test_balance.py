@@ -23,9 +23,9 @@ async def test_rebalancing_runs_on_demand_and_can_stay_enabled(manager: Api) -> 
 async def test_rebalancing_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
     engine = replace(node.description.engine, engine_version="1+shoal.0.1.0")
-    known = [field for field in node.description.task_fields if field != REBALANCING]
-    description = replace(node.description, hostname="old", engine=engine, task_fields=known)
+    known = [field for field in node.description.features if field != REBALANCING]
+    description = replace(node.description, hostname="old", engine=engine, features=known)
     await manager.store.commit([Put(replace(node, description=description))])
     status, said = await manager.refused("POST", PATH, {"Now": True})
     assert (status, said) == (409, "manager old is of an earlier release, which knows no rebalancing: upgrade it first")
-    assert all(cluster.rebalancing is None for cluster in manager.store.view().all(Cluster))
+    assert all(cluster.rebalancing_since is None for cluster in manager.store.view().all(Cluster))

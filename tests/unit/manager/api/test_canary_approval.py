@@ -75,7 +75,7 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
     assert "shoal service approve web" in fault.next
     assert resolution_message(view, fault, ()) == ""
     shown = summarize_service(view, service)
-    assert (shown.trial and shown.trial.asked, shown.health.state) == (True, "well")
+    assert (shown.canary and shown.canary.awaiting_approval, shown.health.state) == (True, "well")
     after = promote_canary(service, view.now)
     [event] = change_events(ObjectChange(service, after))
     assert event["Actor"]["Attributes"] == {

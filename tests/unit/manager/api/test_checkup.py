@@ -88,38 +88,38 @@ def make_managers(*reachable: bool) -> list[Node]:
     ],
 )
 async def test_quorum_risk_is_reported(nodes: list[Node], level: str, text: str) -> None:
-    told = await run_check(checks.quorum, *nodes)
+    told = await run_check(checks.check_quorum, *nodes)
     assert [one.level for one in told] == ([level] if level else [])
     assert all(one.text.startswith(text) and one.next for one in told)
-    assert await run_check(checks.quorum, *nodes, votes=False) == []
+    assert await run_check(checks.check_quorum, *nodes, votes=False) == []
 
 
 async def test_missing_leader_is_an_error() -> None:
-    assert await run_check(checks.leader) == []
-    (one,) = await run_check(checks.leader, leads=False)
+    assert await run_check(checks.check_leader) == []
+    (one,) = await run_check(checks.check_leader, leads=False)
     assert (one.level, one.text) == (ERROR, checks.NO_LEADER_MESSAGE)
 
 
 @pytest.mark.parametrize(
     ("check", "bad", "level", "text"),
     [
-        (checks.nodes, make_node("b", state="down"), ERROR, "this node is down: heartbeat failure"),
+        (checks.check_nodes, make_node("b", state="down"), ERROR, "this node is down: heartbeat failure"),
         (
-            checks.versions,
+            checks.check_versions,
             make_node("b", version="2"),
             WARNING,
             "the nodes run different versions of Shoal: 1 on a; 2 on b",
         ),
-        (checks.ports, make_node("b", ports=["22/tcp"]), WARNING, "another program uses port 22/tcp on node b: "),
+        (checks.check_ports, make_node("b", ports=["22/tcp"]), WARNING, "another program uses port 22/tcp on node b: "),
         (
-            checks.services,
+            checks.check_services,
             Service(id="s", spec=ServiceSpec(name="web"), update_status=UpdateStatus(state="paused", message="exit 1")),
             WARNING,
             "service web runs 0 of 1 tasks: exit 1",
         ),
         (
-            checks.registry,
-            RegistryContent(id="sha256:1", size=1, wanted=["a"]),
+            checks.check_registry,
+            RegistryContent(id="sha256:1", size=1, assigned_nodes=["a"]),
             WARNING,
             "blobs of the cluster's registry that are on fewer nodes than they should be: 1",
         ),
@@ -147,7 +147,7 @@ async def test_cluster_check_reports_problem_with_next_step(
     ],
 )
 async def test_down_node_finding_suggests_removal_commands(lost: Node, steps: str) -> None:
-    (one,) = await run_check(checks.nodes, make_node("a"), lost)
+    (one,) = await run_check(checks.check_nodes, make_node("a"), lost)
     assert one.next.endswith(f"if it is lost, {steps}")
 
 
@@ -160,20 +160,20 @@ def test_membership_errors_are_listed_first() -> None:
 
 async def test_downgraded_manager_is_reported_if_it_lacks_a_feature_in_use() -> None:
     old, receiver = make_node("b", manages="unreachable"), Receiver(id="r", spec=ReceiverSpec(name="ops"))
-    assert await run_check(checks.releases, make_node("a", manages="reachable"), old) == []
-    (one,) = await run_check(checks.releases, make_node("a", manages="reachable"), old, receiver)
+    assert await run_check(checks.check_releases, make_node("a", manages="reachable"), old) == []
+    (one,) = await run_check(checks.check_releases, make_node("a", manages="reachable"), old, receiver)
     assert (one.level, one.node) == (ERROR, "b")
     assert "knows no receivers of messages (ops)" in one.text
 
 
 async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api) -> None:
     view = manager.store.view()
-    assert [*checks.addresses(ClusterState(view))] == []
+    assert [*checks.check_addresses(ClusterState(view))] == []
     await manager.post(
         "/networks/create", {"Name": "app", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}
     )
     await manager.store.commit([Put(Node(id="b", description=NodeDescription(hostname="b", subnets=["10.9.0.0/16"])))])
-    (one,) = checks.addresses(ClusterState(manager.store.view()))
+    (one,) = checks.check_addresses(ClusterState(manager.store.view()))
     assert (one.level, one.node) == (WARNING, "b")
     assert "network app has 10.9.0.0/24" in one.text
 
@@ -197,8 +197,8 @@ def test_node_report_is_converted_to_findings() -> None:
         return [(one.level, one.topic) for one in findings_from_report(report, 100.0, 101.0)]
 
     own = Finding(level=WARNING, topic="disk", text="full")
-    wrong, right = (Difference(thing="bridge", text="is missing", repaired=done) for done in (False, True))
-    wall = Difference(thing=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not be there")
+    wrong, right = (Difference(subject="bridge", text="is missing", repaired=done) for done in (False, True))
+    wall = Difference(subject=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not be there")
     assert levels() == []
     assert levels(findings=[own]) == [(WARNING, "disk")]
     assert levels(differences=[wrong, right, wall]) == [(ERROR, "network"), (REPAIRED, "network"), (ERROR, "firewall")]
@@ -229,34 +229,34 @@ def make_certificate(name: str, *, since: int, until: int, trouble: str = "") ->
     """Return a certificate. `since` and `until` are in days from now."""
     begin, end = (datetime.now(UTC) + timedelta(days=days) for days in (since, until))
     spec = WebCertificateSpec(name=name, names=[name])
-    return WebCertificate(id=name, spec=spec, chain="pem", since=begin, until=end, trouble=trouble)
+    return WebCertificate(id=name, spec=spec, chain="pem", not_before=begin, not_after=end, error=trouble)
 
 
 async def test_route_certificate_and_proxy_failures_are_reported() -> None:
     away = make_node("away")
-    away = replace(away, description=replace(away.description, web="nginx uses port 443"))
+    away = replace(away, description=replace(away.description, proxy_error="nginx uses port 443"))
     soon = make_certificate("b.example", since=-80, until=10, trouble="no DNS")
     late = make_certificate("c.example", since=-90, until=-1, trouble="refused")
     early = make_certificate("d.example", since=-10, until=80, trouble="no DNS")
-    never = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), trouble="no answer")
+    never = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), error="no answer")
     given = [away, soon, early, make_certificate("e.example", since=-80, until=10)]
-    assert await run_check(checks.web, *given) == [], "nobody chose an address"
+    assert await run_check(checks.check_web, *given) == [], "nobody chose an address"
     given.append(Service(id="s", spec=ServiceSpec(name="web", web=[WebRoute(host="a.example")])))
 
-    certificates, leads = await run_check(checks.web, *given)
+    certificates, leads = await run_check(checks.check_web, *given)
     assert (certificates.level, leads.node, leads.text) == (
         WARNING,
         "away",
         "it does not lead to web addresses: nginx uses port 443",
     )
-    ends = f"{soon.until:%Y-%m-%d}"
+    ends = f"{soon.not_after:%Y-%m-%d}"
     assert (
         certificates.text == f"web addresses get no new certificate (b.example); the first one ends on {ends}: no DNS"
     )
     for further, state in (
-        (late, f"they have none since {late.until:%Y-%m-%d}: refused"),
+        (late, f"they have none since {late.not_after:%Y-%m-%d}: refused"),
         (never, "they have none yet: no answer"),
     ):
         given.append(further)
-        worst, _ = await run_check(checks.web, *given)
+        worst, _ = await run_check(checks.check_web, *given)
         assert (worst.level, worst.text.partition("; ")[2]) == (ERROR, state)

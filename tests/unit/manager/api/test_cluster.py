@@ -28,8 +28,8 @@ from common.model import (
     Stack,
     Task,
     Volume,
-    VolumeHome,
-    VolumeHomeSpec,
+    VolumePlacement,
+    VolumePlacementSpec,
     WebCertificate,
     WebCertificateSpec,
 )
@@ -288,9 +288,9 @@ async def test_events_describe_changes(manager: Api) -> None:
     updated = [line for changed in (await anext(events)).changes for line in change_events(changed)]
     assert updated[0]["Actor"]["Attributes"] == {"name": "web", "replicas.new": "4"}
     assert list(change_events(ObjectChange(service, service))) == [], "the system's own record is no news"
-    before = WebCertificate(id="c", spec=WebCertificateSpec(name="a.example"), trouble="no DNS")
+    before = WebCertificate(id="c", spec=WebCertificateSpec(name="a.example"), error="no DNS")
     (renewed,) = change_events(
-        ObjectChange(before, replace(before, chain="pem", until=datetime(2030, 1, 2, tzinfo=UTC), trouble=""))
+        ObjectChange(before, replace(before, chain="pem", not_after=datetime(2030, 1, 2, tzinfo=UTC), error=""))
     )
     assert (renewed["Type"], renewed["Actor"]["Attributes"]) == (
         "certificate",
@@ -339,7 +339,7 @@ async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: A
     engine = EngineDescription(engine_version="1")
     known = [field for field in SUPPORTED_FEATURES if field != RECEIVERS]
     nodes = {
-        id: NodeDescription(hostname=id, engine=engine, task_fields=fields)
+        id: NodeDescription(hostname=id, engine=engine, features=fields)
         for id, fields in (("old", known), ("new", SUPPORTED_FEATURES))
     }
     receivers = [Put(Receiver(id=str(n), spec=ReceiverSpec(name=f"r{n}"))) for n in range(7)]
@@ -370,7 +370,7 @@ async def test_promotion_is_rejected_if_node_lacks_a_feature_in_use(
     known = [one for one in SUPPORTED_FEATURES if one != field]
     old = Node(
         id="old",
-        description=NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"), task_fields=known),
+        description=NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"), features=known),
     )
     await manager.store.commit([Put(old), Put(Service(id="s", spec=spec))])
     await manager.call("POST", "/shoal/v1/cluster/balance", {"Always": True})
@@ -382,7 +382,7 @@ async def test_promotion_is_rejected_if_node_lacks_a_feature_in_use(
 async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api) -> None:
     made = (
         Stack(id="s", spec=StackSpec(name="shop")),
-        VolumeHome(id="v", spec=VolumeHomeSpec(name="data")),
+        VolumePlacement(id="v", spec=VolumePlacementSpec(name="data")),
         Receiver(id="r", spec=ReceiverSpec(name="ops")),
     )
     await manager.store.commit([*map(Put, made)])
@@ -391,7 +391,7 @@ async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api
         "Left": "receivers of messages (ops)",
     }
     view = manager.store.view()
-    assert (view.count(Stack), view.count(VolumeHome), view.count(Receiver)) == (0, 0, 1)
+    assert (view.count(Stack), view.count(VolumePlacement), view.count(Receiver)) == (0, 0, 1)
     assert (await manager.post(FORGET, None))["Forgotten"] == ""
 
 

@@ -88,7 +88,7 @@ async def test_wait_reason_is_bounded_for_long_dependency_chains(manager: Api) -
         ("s0", "x"),
     ]
     services = [
-        Service(id=name, cleared=(-1, -1), spec=parse_object(dependent_spec(name, needs), ServiceSpec))
+        Service(id=name, unblocked_generation=(-1, -1), spec=parse_object(dependent_spec(name, needs), ServiceSpec))
         for name, needs in rows
     ]
     await manager.store.commit([Put(service) for service in services])

@@ -365,7 +365,7 @@ async def test_network_in_use_error_hides_container_id_from_deploy_user(manager:
     id = (await manager.post("/networks/create", {"Name": "shop_n", "Driver": "overlay", "Labels": labels}))["Id"]
     (node,) = manager.store.view().all(Node)
     guest = AttachedContainer(network_id=id, container_id="c0ffee" * 10)
-    await manager.store.commit([Put(replace(node, guests=[guest]))])
+    await manager.store.commit([Put(replace(node, attached_containers=[guest]))])
     for by, named in ((None, True), (alice, False)):
         _, message = await manager.refused("DELETE", f"/networks/{id}", headers=by)
         assert ("in use by" in message, "c0ffee" in message) == (True, named)

@@ -31,11 +31,11 @@ class FakeRepository:
         self.asked.append(wanted)
         if self.error:
             raise self.error
-        if wanted.known == self.commit:
+        if wanted.known_commit == self.commit:
             return FetchProjectResponse(commit=self.commit)
         services = {"web": {"image": self.image}} if self.image else {"web": {"image": "x", "tty": "maybe"}}
         return FetchProjectResponse(
-            commit=self.commit, deployment=Deployment(project={"services": services}), hosts="key of the host"
+            commit=self.commit, deployment=Deployment(project={"services": services}), known_hosts="key of the host"
         )
 
 
@@ -94,7 +94,7 @@ async def test_each_commit_is_deployed_once(manager: Api, leader: GitOpsHarness,
         (2, URL, "commit 222222222222"),
     ]
     assert (found["Commit"], found["Trouble"]) == ("2" * 40, "")
-    assert [(wanted.known[:1], wanted.hosts) for wanted in repository.asked] == [
+    assert [(wanted.known_commit[:1], wanted.known_hosts) for wanted in repository.asked] == [
         ("", ""),
         ("1", "key of the host"),
         ("1", "key of the host"),
@@ -188,9 +188,9 @@ async def test_registry_credentials_are_stored_encrypted(
     status, _ = await manager.call("POST", f"{PATH}/follow", {"URL": URL}, {"X-Registry-Config": header})
     assert status == 204
     await leader.look()
-    assert repository.asked[-1].accounts == header
+    assert repository.asked[-1].credentials == header
     (stack,) = leader.store.view().all(Stack)
-    assert header.encode() not in stack.accounts != b""
+    assert header.encode() not in stack.credentials != b""
     await enable_sync(manager)
     await leader.look(60)
-    assert repository.asked[-1].accounts == "", "who follows anew says anew which accounts there are"
+    assert repository.asked[-1].credentials == "", "who follows anew says anew which accounts there are"

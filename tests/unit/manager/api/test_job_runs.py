@@ -66,7 +66,11 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     [fault] = service_alerts(view, service)
     assert end_of(view, fault, ()) == ""
     small = summarize_service(view, service)
-    assert (small.next > 0, small.health.state, small.health.why) == (True, "well", "run 1 failed: task: no disk")
+    assert (small.next_run > 0, small.health.state, small.health.reason) == (
+        True,
+        "well",
+        "run 1 failed: task: no disk",
+    )
     await manager.post(PATH, {})
     await manager.settle()
     await finish_task(manager, TaskState.COMPLETE)

@@ -234,7 +234,7 @@ async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
 
 async def test_subnet_allocation_avoids_node_local_networks(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
-    described = replace(node.description, own_subnets=["10.0.1.0/24", "172.17.0.0/16"])
+    described = replace(node.description, local_network_subnets=["10.0.1.0/24", "172.17.0.0/16"])
     await manager.store.commit([Put(replace(node, description=described))])
     await manager.post("/networks/create", {"Name": "one", "Driver": "overlay"})
     assert (await manager.get("/networks/one"))["IPAM"]["Config"][0]["Subnet"] == "10.0.2.0/24"

@@ -38,7 +38,7 @@ async def findings_if_offline(away: str, *objects: StoredObject, votes: bool = T
         view = store.view()
         gone = view.get(Node, away)
         assert gone is not None
-        found = [finding for check in CHECKS for finding in check(ClusterState(view, votes=votes), gone)]
+        found = [finding for check in CHECKS for finding in check(ClusterState(view, uses_raft=votes), gone)]
     assert all(finding.next for finding in found)
     return [(finding.level, finding.text) for finding in found]
 
@@ -120,7 +120,7 @@ def test_warns_about_standalone_containers_that_would_not_restart() -> None:
 
     def summarize_report(answer: object) -> tuple[int, list[str]]:
         told = add_container_findings(StopImpact(node_id="a", node="a", state="ready"), answer)
-        return told.returning, [f"{one.level} {one.text.rpartition(': ')[2]}" for one in told.findings]
+        return told.restart_on_boot, [f"{one.level} {one.text.rpartition(': ')[2]}" for one in told.findings]
 
     assert summarize_report(sample | {"others": [0, 0]}) == (0, [])
     assert summarize_report(sample | {"others": [3, 0]}) == (3, [])

@@ -21,9 +21,7 @@ RUN = "/shoal/v1/cluster/services/shop_web/run"
 @pytest.fixture(autouse=True)
 async def current_manager(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit(
-        [Put(replace(node, description=replace(node.description, task_fields=SUPPORTED_FEATURES)))]
-    )
+    await manager.store.commit([Put(replace(node, description=replace(node.description, features=SUPPORTED_FEATURES)))])
 
 
 def autoscale(path: str, maximum: int = 2) -> dict[str, Any]:

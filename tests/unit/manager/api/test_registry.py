@@ -84,11 +84,11 @@ def stored_content(manager: Api, name: str) -> RegistryContent:
 
 
 async def test_manifest_requires_its_referenced_blobs_and_children(manager: Api) -> None:
-    assert (await find_manifest(manager, "1")) == registry_api.FoundManifest(known=False)
+    assert (await find_manifest(manager, "1")) == registry_api.FoundManifest(repository_exists=False)
     await put_blob(manager, "layer")
     missing = await put_manifest(manager, "image", "config", "layer", tags=["1"])
     assert missing.digests == [fake_digest("config")]
-    assert (await find_manifest(manager, "1")) == registry_api.FoundManifest(known=True)
+    assert (await find_manifest(manager, "1")) == registry_api.FoundManifest(repository_exists=True)
     await put_blob(manager, "config")
     assert not (await put_manifest(manager, "image", "config", "layer", tags=["1"])).digests
     assert (await put_manifest(manager, "index", children=[fake_digest("other")])).digests == [fake_digest("other")]
@@ -110,7 +110,7 @@ async def test_moving_a_tag_keeps_the_old_manifest(manager: Api) -> None:
 async def test_deleting_manifest_removes_tags_and_referenced_blobs_are_protected(manager: Api) -> None:
     await put_blob(manager, "layer")
     await put_manifest(manager, "image", "layer", tags=["1"])
-    assert (await delete_reference(manager, fake_digest("layer"), is_blob=True)).users == [fake_digest("image")]
+    assert (await delete_reference(manager, fake_digest("layer"), is_blob=True)).referenced_by == [fake_digest("image")]
     assert (await delete_reference(manager, "1")).done
     assert (await find_manifest(manager, fake_digest("image"))).manifest is not None
     await put_manifest(manager, "image", "layer", tags=["1"])
@@ -151,10 +151,10 @@ async def test_referrers_are_found_before_their_subject_exists(manager: Api) -> 
 async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manager: Api) -> None:
     for id in (NODE, "b", "c"):
         await add_node(manager, id)
-    await call_registry_api(manager, registry_api.CONFIGURE, registry_api.ConfigureRequest(patience=0))
+    await call_registry_api(manager, registry_api.CONFIGURE, registry_api.ConfigureRequest(replace_after=0))
     await put_blob(manager, "layer")
     await manager.settle()
-    wanted = stored_content(manager, "layer").wanted
+    wanted = stored_content(manager, "layer").assigned_nodes
     assert len(wanted) == 2
     assert NODE in wanted
     other = next(id for id in wanted if id != NODE)
@@ -166,7 +166,7 @@ async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manage
         manager, registry_api.REPORT_HELD, registry_api.HeldContent(node_id=other, digests=[fake_digest("layer")])
     )
     await manager.settle()
-    assert stored_content(manager, "layer").wanted == wanted
+    assert stored_content(manager, "layer").assigned_nodes == wanted
     assert not (
         await call_registry_api(manager, registry_api.CHECK_REPLICATION, copies, registry_api.ReplicationStatus)
     ).waiting
@@ -174,14 +174,14 @@ async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manage
     await add_node(manager, other, "down")
     await manager.settle()
     # the down node's replica is not dropped yet
-    assert sorted(stored_content(manager, "layer").wanted) == sorted([NODE, "b", "c"])
+    assert sorted(stored_content(manager, "layer").assigned_nodes) == sorted([NODE, "b", "c"])
     third = ({"b", "c"} - {other}).pop()
     await call_registry_api(
         manager, registry_api.REPORT_HELD, registry_api.HeldContent(node_id=third, digests=[fake_digest("layer")])
     )
     await manager.settle()
     assert (
-        stored_content(manager, "layer").wanted
+        stored_content(manager, "layer").assigned_nodes
         == sorted([NODE, third])
         == sorted(stored_content(manager, "layer").holders)
     )
@@ -195,21 +195,21 @@ async def test_briefly_down_node_keeps_its_replicas(manager: Api) -> None:
     await manager.settle()
     await add_node(manager, "b", "down")
     await manager.settle()
-    assert stored_content(manager, "layer").wanted == sorted([NODE, "b"])
+    assert stored_content(manager, "layer").assigned_nodes == sorted([NODE, "b"])
 
 
 async def test_replicas_are_added_when_nodes_join_or_the_setting_rises(manager: Api) -> None:
     await add_node(manager, NODE)
     await put_blob(manager, "layer")
     await manager.settle()
-    assert stored_content(manager, "layer").wanted == [NODE]
+    assert stored_content(manager, "layer").assigned_nodes == [NODE]
     await add_node(manager, "b")
     await add_node(manager, "c")
     await manager.settle()
-    assert len(stored_content(manager, "layer").wanted) == 2
+    assert len(stored_content(manager, "layer").assigned_nodes) == 2
     await call_registry_api(manager, registry_api.CONFIGURE, registry_api.ConfigureRequest(copies=3))
     await manager.settle()
-    assert stored_content(manager, "layer").wanted == sorted([NODE, "b", "c"])
+    assert stored_content(manager, "layer").assigned_nodes == sorted([NODE, "b", "c"])
     assert (await manager.refused("POST", registry_api.CONFIGURE, registry_api.ConfigureRequest(copies=0)))[0] == 400
 
 
@@ -246,7 +246,7 @@ async def test_gc_keeps_content_referenced_by_tags_indexes_and_services(manager:
 
 
 async def test_pull_through_cache_registers_blobs_before_fetching_them(manager: Api) -> None:
-    assert not (await put_manifest(manager, "image", "layer", tags=["1"], lacking=True)).digests
+    assert not (await put_manifest(manager, "image", "layer", tags=["1"], allow_missing=True)).digests
     found = await call_registry_api(
         manager,
         registry_api.FIND_BLOB,
@@ -268,7 +268,7 @@ async def test_usage_counts_each_blob_once(manager: Api) -> None:
     await put_manifest(manager, "image", "layer", tags=["1"])
     await manager.settle()
     told = await call_registry_api(manager, registry_api.USAGE, registry_api.Message(), registry_api.RegistryUsage)
-    assert (told.size, told.blobs, told.idle, told.thin) == (30, 2, 10, 0)
+    assert (told.size, told.blobs, told.unreferenced, told.under_replicated) == (30, 2, 10, 0)
     assert [(r.name, r.tags, r.manifests, r.blobs, r.size) for r in told.repositories] == [
         ("app", 1, 1, 1, 30),
         ("other", 0, 0, 1, 10),

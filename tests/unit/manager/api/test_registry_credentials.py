@@ -11,11 +11,11 @@ from common.api.parse import encode_header, parse_header
 from common.auth import caller
 from common.auth.caller import Caller
 from common.errors import ShoalError, Unauthorized, Unavailable
-from common.model import RegistryAccount, Service, Task
+from common.model import ClusterCredentials, Service, Task
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.protocol.wire import Assignments
 from common.text.image_reference import parse_reference
-from manager.api.cluster_checks import ClusterState, accounts
+from manager.api.cluster_checks import ClusterState, check_accounts
 from manager.api.context import Context
 from manager.api.events import change_events
 from manager.controllers.members import StandaloneGroup
@@ -57,7 +57,7 @@ def pull_passwords(manager: Api, service: Service, image: str = f"{REGISTRY_HOST
 
 async def test_credentials_are_sent_only_for_services_using_the_registry(manager: Api) -> None:
     assert await manager.post(PATH, CREDENTIALS) == {
-        "ID": next(iter(manager.store.view().all(RegistryAccount))).id,
+        "ID": next(iter(manager.store.view().all(ClusterCredentials))).id,
         "Registry": REGISTRY_HOST,
     }
     assert pull_passwords(manager, await create_service(manager)) == ["hush"]
@@ -71,7 +71,7 @@ async def test_credentials_are_sent_only_for_services_using_the_registry(manager
 async def test_password_is_never_returned_and_can_be_replaced(manager: Api) -> None:
     await manager.post(PATH, CREDENTIALS)
     await manager.post(PATH, CREDENTIALS | {"Password": "newer"})
-    (stored,) = manager.store.view().all(RegistryAccount)
+    (stored,) = manager.store.view().all(ClusterCredentials)
     (shown,) = await manager.get(PATH)
     assert "hush" not in str(stored)
     assert "newer" not in str((stored, shown))
@@ -96,7 +96,7 @@ async def test_password_is_never_returned_and_can_be_replaced(manager: Api) -> N
 async def test_invalid_credentials_are_rejected(manager: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
     refused, said = await manager.refused("POST", PATH, CREDENTIALS | wish)
     assert (refused, sentence in said) == (status, True), said
-    assert not manager.store.view().count(RegistryAccount)
+    assert not manager.store.view().count(ClusterCredentials)
 
 
 async def test_deploy_users_get_credentials_only_if_shared(manager: Api) -> None:
@@ -147,7 +147,7 @@ async def test_leader_renews_credentials_and_reports_failures(manager: Api, monk
 
     async def state_after(seconds: float) -> tuple[list[str], str]:
         await cloud.pass_time(seconds)
-        found = [*accounts(ClusterState(manager.store.view()))]
+        found = [*check_accounts(ClusterState(manager.store.view()))]
         return pull_passwords(manager, app), found[0].text if found else ""
 
     assert await state_after(0) == (["one"], "")
@@ -170,9 +170,9 @@ async def test_leader_renews_credentials_and_reports_failures(manager: Api, monk
     assert await state_after(HELPER_REFRESH_INTERVAL) == (["two"], "")
     cloud.error = "docker-credential-cloud failed: no role"
     assert "no role" in (await state_after(HELPER_REFRESH_INTERVAL))[1]
-    assert "accounts" in {fault.topic for fault in cluster_alerts(manager.store.view(), votes=True)}
+    assert "accounts" in {fault.topic for fault in cluster_alerts(manager.store.view(), uses_raft=True)}
     assert cloud.tried == ["one", "one", "two", "two", "two", "two"]
-    assert b"hush" not in msgspec.msgpack.encode([*manager.store.view().all(RegistryAccount)])
+    assert b"hush" not in msgspec.msgpack.encode([*manager.store.view().all(ClusterCredentials)])
 
 
 async def test_credential_status_appears_in_plans_services_and_events(manager: Api) -> None:
@@ -187,8 +187,8 @@ async def test_credential_status_appears_in_plans_services_and_events(manager: A
     assert await credentials_in_plan() == []
     await manager.post(PATH, CREDENTIALS)
     assert await credentials_in_plan() == [f"the cluster's for {REGISTRY_HOST}"]
-    (good,) = manager.store.view().all(RegistryAccount)
-    bad = replace(good, trouble="what a helper said")
+    (good,) = manager.store.view().all(ClusterCredentials)
+    bad = replace(good, error="what a helper said")
     await manager.store.commit([Put(bad)])
     app = await create_service(manager)
     fails = f"the cluster's for {REGISTRY_HOST} (it fails: `shoal registry accounts` says why)"

@@ -127,7 +127,7 @@ async def test_credentials_are_used_only_for_their_original_registry() -> None:
         await update_service(manager, id, image="other.example.com/app:2")
         service = manager.store.view().get(Service, id)
         assert service is not None
-        assert service.account == service.previous_account
+        assert service.credentials == service.previous_credentials
         account = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
         assert account is not None
         for image, names in (("registry.example.com/app:1", ["me"]), ("other.example.com/app:2", [])):

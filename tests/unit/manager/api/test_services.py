@@ -364,7 +364,7 @@ async def test_invalid_port_options_are_rejected(manager: Api, ports: list[Json]
 async def test_ports_used_by_the_cluster_cannot_be_published(manager: Api) -> None:
     (cluster,) = manager.store.view().all(Cluster)
     (node,) = manager.store.view().all(Node)
-    described = replace(node.description, peers="192.0.2.1:7946", wireguard=WireGuard(key=""))
+    described = replace(node.description, peer_address="192.0.2.1:7946", wireguard=WireGuard(key=""))
     leads = replace(node, manager_status=ManagerStatus(leader=True, addr="192.0.2.1:2377"), description=described)
     await manager.store.commit([Put(replace(cluster, implicit=False)), Put(leads)])
     own = (

@@ -149,7 +149,7 @@ async def test_changing_driver_opts_of_an_existing_volume_is_rejected(
 
     async def report_volumes(marks: dict[str, str] | None, *volumes: str) -> None:
         (node,) = manager.store.view().all(Node)
-        description = replace(node.description, hostname="here", volumes=[*volumes], volume_marks=marks)
+        description = replace(node.description, hostname="here", volumes=[*volumes], volume_fingerprints=marks)
         await manager.store.commit([Put(replace(node, description=description))])
 
     before, after = ({"type": "nfs", "device": f":/{name}", "o": "addr=192.0.2.1"} for name in ("old", "new"))
@@ -528,7 +528,7 @@ async def test_on_change_avoids_restart_only_if_nodes_support_it(manager: Api) -
     await converge_tasks(manager)
     assert await live_web_task_ids(manager) != before
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, description=NodeDescription(task_fields=SUPPORTED_FEATURES)))])
+    await manager.store.commit([Put(replace(node, description=NodeDescription(features=SUPPORTED_FEATURES)))])
     before = await live_web_task_ids(manager)
     step = (await deploy_stack(manager, shop_request(b"three", **own)))["services.web"]
     assert (step.get("Restarts", 0), step["Fields"]) == (

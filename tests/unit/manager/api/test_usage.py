@@ -45,7 +45,7 @@ async def api() -> AsyncIterator[Api]:
             MANAGER_ID, Usage(at=INTERVAL_START, node=(2.0, 2, 2), services={"web": (0.5, 1, 1), "db": (0.1, 1, 1)})
         )
         context = replace(
-            made.context, dispatcher=Dispatcher(made.store, others=FakePeerManagers(made.store), usage=usage)
+            made.context, dispatcher=Dispatcher(made.store, other_managers=FakePeerManagers(made.store), usage=usage)
         )
         async with TestClient(TestServer(create_local_app(UsageHistoryApi(context).routes(), made.store))) as client:
             yield Api(made.store, client, made.context.vault)

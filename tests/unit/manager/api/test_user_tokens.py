@@ -16,7 +16,7 @@ from manager.state.user_credentials import (
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 YEAR, HOUR = timedelta(days=365), timedelta(hours=1)
-LONG_LIVED_TOKEN = Credential(digest=b"long", until=NOW + YEAR)
+LONG_LIVED_TOKEN = Credential(digest=b"long", expires_at=NOW + YEAR)
 USER = User(id="1", spec=UserSpec(name="ann", role="view"), token=LONG_LIVED_TOKEN)
 
 
@@ -40,16 +40,16 @@ def test_dashboard_session_is_extended_by_use() -> None:
 
 
 def test_dashboard_session_does_not_outlive_its_parent_token() -> None:
-    ending = Credential(digest=b"short", until=NOW + HOUR)
+    ending = Credential(digest=b"short", expires_at=NOW + HOUR)
     user = add_dashboard_session(User(id="1", spec=USER.spec, token=ending), ending, b"page", NOW)
-    assert user.tokens[0].until == ending.until
-    assert record_credential_use(user, {b"page"}, NOW + HOUR / 2).tokens[0].until == ending.until
+    assert user.tokens[0].expires_at == ending.expires_at
+    assert record_credential_use(user, {b"page"}, NOW + HOUR / 2).tokens[0].expires_at == ending.expires_at
     assert revoke_credential(user, b"short", NOW).tokens == []
 
 
 def test_other_tokens_stay_until_they_are_revoked() -> None:
     """Expired tokens are kept so that users can see why their clients are rejected."""
-    own = Token(digest=b"own", until=NOW + HOUR, name="ci")
+    own = Token(digest=b"own", expires_at=NOW + HOUR, name="ci")
     user = User(id="1", spec=USER.spec, tokens=[own])
     assert prune_sessions(user, NOW + YEAR) == user
     assert revoke_credential(user, b"own", NOW).tokens == []

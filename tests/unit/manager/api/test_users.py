@@ -152,11 +152,9 @@ async def test_additional_tokens_are_rejected_while_a_manager_is_outdated(api: A
     await server.put(newer)
     status, message = await api.refused("POST", f"{PATH}/ann/tokens", {"Name": "x"})
     assert (status, "manager old is of an earlier release" in message) == (409, True)
-    await server.put(
-        replace(server.node("new"), description=replace(newer.description, task_fields=SUPPORTED_FEATURES))
-    )
+    await server.put(replace(server.node("new"), description=replace(newer.description, features=SUPPORTED_FEATURES)))
     asked = {"user": _user(api, "ann").id, "digest": b64encode(users_api.credential_digest(token.encode())).decode()}
     assert await api.post(users_api.DASHBOARD_TOKEN_PATH, asked) == {"token": ""}
-    upgraded = replace(older.description, task_fields=SUPPORTED_FEATURES)
+    upgraded = replace(older.description, features=SUPPORTED_FEATURES)
     await server.put(replace(server.node("old"), description=upgraded))
     assert (await api.post(users_api.DASHBOARD_TOKEN_PATH, asked))["token"]

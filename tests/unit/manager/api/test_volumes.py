@@ -15,8 +15,8 @@ from common.model import (
     NodeSpec,
     NodeStatus,
     Volume,
-    VolumeHome,
-    VolumeHomeSpec,
+    VolumePlacement,
+    VolumePlacementSpec,
     VolumeSpec,
     VolumeState,
 )
@@ -61,21 +61,21 @@ async def add_replicated_volume(manager: Api) -> None:
             id=f"node{number}",
             spec=NodeSpec(labels={"disk": "fast"} if number < 4 else {}),
             status=NodeStatus(state="ready" if number < 5 else "down"),
-            description=NodeDescription(hostname=f"host{number}", task_fields=SUPPORTED_FEATURES),
+            description=NodeDescription(hostname=f"host{number}", features=SUPPORTED_FEATURES),
         )
         for number in range(1, 6)
     ]
     states = {
-        "node1": VolumeState(number=2, size=4096),
-        "node2": VolumeState(number=2, taken=NOW, size=4000),
-        "node3": VolumeState(aside=["shop_data.before-2"]),
+        "node1": VolumeState(epoch=2, size=4096),
+        "node2": VolumeState(epoch=2, taken_at=NOW, size=4000),
+        "node3": VolumeState(preserved_volumes=["shop_data.before-2"]),
     }
-    home = VolumeHome(
+    home = VolumePlacement(
         id="home",
-        spec=VolumeHomeSpec(name="shop_data", copies=1),
-        node_id="node1",
-        number=2,
-        copies=["node2"],
+        spec=VolumePlacementSpec(name="shop_data", copies=1),
+        primary="node1",
+        epoch=2,
+        replicas=["node2"],
         states=states,
     )
     await manager.store.commit([*map(Put, nodes), Put(home)])
@@ -119,7 +119,7 @@ async def test_move_to_a_node_without_enough_space_is_rejected(manager: Api) -> 
     await add_replicated_volume(manager)
     node = manager.store.view().get(Node, "node3")
     assert node is not None
-    await manager.store.commit([Put(replace(node, description=replace(node.description, room=3000)))])
+    await manager.store.commit([Put(replace(node, description=replace(node.description, free_space=3000)))])
     _, said = await manager.refused("POST", f"{PATH}/shop_data/move", {"Node": "host3"})
     assert said == "node host3 has no room for the volume: it takes 4.1kB, about 3kB may be used there"
 
@@ -127,7 +127,7 @@ async def test_move_to_a_node_without_enough_space_is_rejected(manager: Api) -> 
 async def test_placement_tracking_can_be_enabled_for_all_services(manager: Api) -> None:
     assert (await manager.call("POST", PATH, {"Homes": True}))[0] == 204
     (cluster,) = manager.store.view().all(Cluster)
-    assert cluster.homes
+    assert cluster.places_all_volumes
 
 
 async def replica_findings(manager: Api, hours: float) -> list[str]:
@@ -139,17 +139,17 @@ async def replica_findings(manager: Api, hours: float) -> list[str]:
 
 async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
     await add_replicated_volume(manager)
-    (home,) = manager.store.view().all(VolumeHome)
+    (home,) = manager.store.view().all(VolumePlacement)
     age = (home.created_at - NOW).total_seconds() / 3600  # hours from the snapshot to the placement's creation
     assert await replica_findings(manager, age) == []
     assert "no copy that is younger than" in (await replica_findings(manager, age + 1))[0]
-    troubled = home.states | {"node2": VolumeState(trouble="no space left on node host2")}
+    troubled = home.states | {"node2": VolumeState(error="no space left on node host2")}
     await manager.store.commit([Put(replace(home, states=troubled))])
     assert await replica_findings(manager, age + 1) == [
         "volume shop_data has none of 1 copies: no space left on node host2"
     ]
     more = replace(home, spec=replace(home.spec, copies=2))
-    await manager.store.commit([Put(replace(more, version=manager.store.view().get(VolumeHome, home.id).version))])  # type: ignore[union-attr]
+    await manager.store.commit([Put(replace(more, version=manager.store.view().get(VolumePlacement, home.id).version))])  # type: ignore[union-attr]
     (said,) = await replica_findings(manager, age + 1)
     assert said.startswith("volume shop_data has 1 of 2 copies: no other node can have a copy: ")
     assert "not ready: host5" in said
@@ -157,8 +157,8 @@ async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
 
 async def test_primary_change_emits_a_volume_event(manager: Api) -> None:
     await add_replicated_volume(manager)
-    (home,) = manager.store.view().all(VolumeHome)
-    (event,) = change_events(ObjectChange(home, replace(home, node_id="node2", number=3)))
+    (home,) = manager.store.view().all(VolumePlacement)
+    (event,) = change_events(ObjectChange(home, replace(home, primary="node2", epoch=3)))
     told = {"name": "shop_data", "home.new": "node2", "home.old": "node1"}
     assert (event["Type"], event["Action"], event["Actor"]["Attributes"]) == ("volume", "update", told)
     assert [*change_events(ObjectChange(home, replace(home, states={})))] == []

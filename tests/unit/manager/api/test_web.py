@@ -103,7 +103,7 @@ async def test_rejected_raw_lines_are_reported_only_for_their_route(manager: Api
     await create(manager, "good", Web=[SHOP])
     await create(manager, "bad", Web=[{"Host": "bad.example.com", "Raw": ["no such thing"]}])
     node = next(iter(manager.store.view().all(Node)))
-    said = replace(node.description, raw_refusals={"bad.example.com": "unknown keyword 'no'"})
+    said = replace(node.description, raw_config_errors={"bad.example.com": "unknown keyword 'no'"})
     await manager.store.commit([Put(replace(node, description=said))])
     told = {one["Service"]: one["Troubles"] for one in await manager.get(PATH)}
     assert "its raw lines are left out: unknown keyword 'no'" in told["bad"]
@@ -139,7 +139,7 @@ async def test_route_list_shows_targets_and_errors(manager: Api) -> None:
     running = TaskStatus(state=TaskState.RUNNING, timestamp=task.created_at)
     node = manager.store.view().get(Node, NODE)
     assert node is not None
-    away = replace(node, description=replace(node.description, web="nginx uses port 443"))
+    away = replace(node, description=replace(node.description, proxy_error="nginx uses port 443"))
     await manager.store.commit([Put(replace(task, status=running)), Put(away)])
     shop, internal = await manager.get(PATH)
     assert shop["Troubles"][0] == "its image exposes no TCP port, or several: name one, as shop.example.com:8000"
@@ -192,7 +192,9 @@ async def test_service_lists_urls_only_while_a_node_serves_them(manager: Api) ->
     assert shown["URLs"] == urls
     node = manager.store.view().get(Node, NODE)
     assert node is not None
-    await manager.store.commit([Put(replace(node, description=replace(node.description, web="nginx uses port 443")))])
+    await manager.store.commit(
+        [Put(replace(node, description=replace(node.description, proxy_error="nginx uses port 443")))]
+    )
     assert "URLs" not in await manager.get("/services/web")
 
 

@@ -58,16 +58,19 @@ async def server() -> AsyncIterator[Manager]:
         web = WebConfig(sealed_account_key=vault.seal("web/account", b"acme"), sealed_dns=vault.seal("web/dns", b"dns"))
         begun = replace(made.cluster, next_key=cluster_key_digest(NEW_KEY), web=web)
         shop = WebCertificateSpec(name="shop.example.com")
-        session = Token(digest=b"x", until=EPOCH, refresh=vault.seal("ann", b"refresh"))
+        session = Token(digest=b"x", expires_at=EPOCH, refresh=vault.seal("ann", b"refresh"))
         await made.put(
             *secrets,
-            Service(id="web", spec=ServiceSpec(name="web"), account=account),
+            Service(id="web", spec=ServiceSpec(name="web"), credentials=account),
             Receiver(id="ops", spec=ReceiverSpec(name="ops"), sealed=vault.seal("ops", b"address")),
             User(id="ann", spec=UserSpec(name="ann"), tokens=[session]),
             WebCertificate(id="c1", spec=shop, sealed_key=vault.seal("c1", b"tls"), order=vault.seal("c1", b"order")),
             begun,
             replace(
-                bare, revisions=[revision], contents=sealed, accounts=Vault(OLD_KEY).seal("shop/account", b"accounts")
+                bare,
+                revisions=[revision],
+                contents=sealed,
+                credentials=Vault(OLD_KEY).seal("shop/account", b"accounts"),
             ),
         )
         yield made
@@ -115,7 +118,7 @@ async def test_all_data_is_reencrypted_once_all_managers_have_the_new_key(server
             old.unseal_secret(secret)
     service = view.get(Service, "web")
     assert service is not None
-    assert new.unseal(pull_credentials.credentials_seal_id("web"), service.account) == b"account"
+    assert new.unseal(pull_credentials.credentials_seal_id("web"), service.credentials) == b"account"
     receiver = view.get(Receiver, "ops")
     assert receiver is not None
     assert new.unseal("ops", receiver.sealed) == b"address"
@@ -182,12 +185,12 @@ async def test_only_managers_receive_new_key_on_certificate_renewal(server: Mana
     identity = await server.join("manager")
     renewed = await certificates.renew_identity(identity, [server.address], cluster_key_digest(NEW_KEY))
     assert renewed.keys is not None
-    assert (renewed.keys.cluster, renewed.keys.others) == (OLD_KEY, [NEW_KEY])
+    assert (renewed.keys.cluster, renewed.keys.other_cluster_keys) == (OLD_KEY, [NEW_KEY])
     with pytest.raises(Unavailable, match="no manager that answers has the cluster's new key"):
         await certificates.renew_identity(identity, [server.address], cluster_key_digest(b"x" * 32))
     worker = await certificates.renew_identity(await server.join(), [server.address], cluster_key_digest(NEW_KEY))
     assert worker.keys is not None
-    assert (worker.keys.cluster, worker.keys.others) == (b"", [])
+    assert (worker.keys.cluster, worker.keys.other_cluster_keys) == (b"", [])
 
 
 async def test_backup_taken_during_rotation_resumes_it_on_restore(server: Manager) -> None:

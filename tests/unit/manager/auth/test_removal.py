@@ -38,7 +38,7 @@ class ManagerCluster:
 
     def grant(self) -> str:
         """Create a grant with the current key."""
-        return grants.issue_grant(self.sharing.grant_key("holder"), "asker", BLOB, proved=True, now=0)
+        return grants.issue_grant(self.sharing.grant_key("holder"), "asker", BLOB, allow_private=True, now=0)
 
     def is_good(self, grant: str) -> bool:
         return grants.verify_grant(self.sharing.grant_key("holder"), grant, "asker", BLOB, now=0) is True
@@ -58,7 +58,7 @@ def clock() -> FakeClock:
 
 @pytest.fixture
 async def world(clock: FakeClock) -> AsyncIterator[ManagerCluster]:
-    managers = [Node(id=id, spec=NodeSpec(role="manager"), manages=True) for id in ("one", "two", "old")]
+    managers = [Node(id=id, spec=NodeSpec(role="manager"), was_manager=True) for id in ("one", "two", "old")]
     noted = [replace(node, certified_until=START + timedelta(days=90)) for node in managers[:2]]
     async with open_store(MemoryLog(), clock=clock) as store:
         await store.commit([Put(node) for node in (Cluster(id="c"), *noted, managers[2])])

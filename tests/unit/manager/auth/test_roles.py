@@ -31,14 +31,14 @@ def reconcile_node(node: Node) -> Node:
 
 def test_promotion_and_demotion_are_recorded() -> None:
     one = reconcile_node(MANAGER)
-    assert (one.manages, one.demoted_at) == (True, EPOCH)
+    assert (one.was_manager, one.demoted_at) == (True, EPOCH)
     assert reconcile_node(one) == one
     leaving = replace(one, spec=NodeSpec(role="worker"), manager_status=ManagerStatus())
     assert reconcile_node(leaving) == leaving  # still a manager until it leaves the Raft group
     gone = reconcile_node(replace(leaving, manager_status=None))
-    assert (gone.manages, gone.demoted_at) == (False, NOW)
+    assert (gone.was_manager, gone.demoted_at) == (False, NOW)
     back = reconcile_node(replace(gone, spec=NodeSpec(role="manager")))
-    assert (back.manages, back.demoted_at) == (True, NOW)
+    assert (back.was_manager, back.demoted_at) == (True, NOW)
 
 
 def test_deleted_node_is_ignored() -> None:

@@ -33,18 +33,43 @@ def relay_heartbeat(
 
 async def test_heartbeat_is_acked_once_leadership_is_confirmed_after_it(store: StateStore) -> None:
     follower, sign = HeartbeatAcks(store, FakeClock()), SessionHeartbeat()
-    assert relay_heartbeat(follower, sign, 1.0, LeaderHeartbeatAck(term=3, heard=50.0, led=49.9, revision=7)) == 0.0
-    assert relay_heartbeat(follower, sign, 2.0, LeaderHeartbeatAck(term=3, heard=51.0, led=49.9, revision=8)) == 0.0
-    assert relay_heartbeat(follower, sign, 3.0, LeaderHeartbeatAck(term=3, heard=52.0, led=50.5, revision=9)) == 1.0
+    assert (
+        relay_heartbeat(
+            follower, sign, 1.0, LeaderHeartbeatAck(term=3, received_at=50.0, confirmed_at=49.9, revision=7)
+        )
+        == 0.0
+    )
+    assert (
+        relay_heartbeat(
+            follower, sign, 2.0, LeaderHeartbeatAck(term=3, received_at=51.0, confirmed_at=49.9, revision=8)
+        )
+        == 0.0
+    )
+    assert (
+        relay_heartbeat(
+            follower, sign, 3.0, LeaderHeartbeatAck(term=3, received_at=52.0, confirmed_at=50.5, revision=9)
+        )
+        == 1.0
+    )
     assert sign.revision == 7
 
 
 async def test_new_leader_does_not_ack_heartbeats_from_an_earlier_term(store: StateStore) -> None:
     follower, sign = HeartbeatAcks(store, FakeClock()), SessionHeartbeat()
-    relay_heartbeat(follower, sign, 1.0, LeaderHeartbeatAck(term=3, heard=50.0, led=49.0, revision=7))
-    assert relay_heartbeat(follower, sign, 2.0, LeaderHeartbeatAck(term=4, heard=10.0, led=90.0, revision=8)) == 2.0
+    relay_heartbeat(follower, sign, 1.0, LeaderHeartbeatAck(term=3, received_at=50.0, confirmed_at=49.0, revision=7))
     assert (
-        relay_heartbeat(follower, SessionHeartbeat(), 3.0, LeaderHeartbeatAck(term=0, heard=10.0, led=90.0, revision=8))
+        relay_heartbeat(
+            follower, sign, 2.0, LeaderHeartbeatAck(term=4, received_at=10.0, confirmed_at=90.0, revision=8)
+        )
+        == 2.0
+    )
+    assert (
+        relay_heartbeat(
+            follower,
+            SessionHeartbeat(),
+            3.0,
+            LeaderHeartbeatAck(term=0, received_at=10.0, confirmed_at=90.0, revision=8),
+        )
         == 0.0
     ), "it does not lead yet"
 

@@ -228,12 +228,12 @@ async def test_stale_attached_containers_are_removed_on_new_session(world: Liven
     here, gone = (
         AttachedContainer(container_id=name, network_id="mesh", addresses=["10.0.9.5/24"]) for name in ("here", "gone")
     )
-    await world.store.commit([Put(Node(id="n", version=node.version, guests=[here, gone]))])
-    hello = Hello(node_id="n", description=NodeDescription(), guests=["here", "new"])
+    await world.store.commit([Put(Node(id="n", version=node.version, attached_containers=[here, gone]))])
+    hello = Hello(node_id="n", description=NodeDescription(), attached_containers=["here", "new"])
     await world.liveness.register_node("n", hello, "")
     node = world.store.view().get(Node, "n")
     assert node is not None
-    assert node.guests == [here]
+    assert node.attached_containers == [here]
 
 
 async def test_heartbeat_interval_grows_with_sessions_but_fits_grace_period(world: LivenessHarness) -> None:
@@ -245,10 +245,10 @@ async def test_heartbeat_interval_grows_with_sessions_but_fits_grace_period(worl
 
 
 def test_long_grace_period_allows_slower_heartbeats_in_large_clusters() -> None:
-    assert compute_heartbeat_timing(50.0, nodes=1000, sessions=1000).heartbeat == 1.0
-    assert compute_heartbeat_timing(50.0, nodes=10_000, sessions=0).heartbeat == 10.0
-    assert compute_heartbeat_timing(50.0, nodes=60_000, sessions=60_000).heartbeat == 15.0
-    assert compute_heartbeat_timing(5.0, nodes=10_000, sessions=3000).heartbeat == 1.0
+    assert compute_heartbeat_timing(50.0, nodes=1000, sessions=1000).interval == 1.0
+    assert compute_heartbeat_timing(50.0, nodes=10_000, sessions=0).interval == 10.0
+    assert compute_heartbeat_timing(50.0, nodes=60_000, sessions=60_000).interval == 15.0
+    assert compute_heartbeat_timing(5.0, nodes=10_000, sessions=3000).interval == 1.0
 
 
 async def test_grace_period_restarts_when_it_is_shortened(world: LivenessHarness) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from common.model import (
     AttachedContainer,
-    BackupPlan,
+    BackupSchedule,
     BackupTarget,
     BackupTargetSpec,
     Config,
@@ -27,8 +27,8 @@ from common.model import (
     Task,
     TaskState,
     TaskStatus,
-    VolumeHome,
-    VolumeHomeSpec,
+    VolumePlacement,
+    VolumePlacementSpec,
     VolumeState,
 )
 from common.model.shared import Mount, VolumeOptions
@@ -96,7 +96,11 @@ class AssignmentsHarness:
         node = self.store.view().get(Node, "n1")
         assert node is not None
         await self.commit(
-            Put(replace(node, guests=[AttachedContainer(container_id="own", network_id=id) for id in networks]))
+            Put(
+                replace(
+                    node, attached_containers=[AttachedContainer(container_id="own", network_id=id) for id in networks]
+                )
+            )
         )
 
     async def put_task(self, wanted: Task) -> None:
@@ -294,14 +298,14 @@ async def test_registry_credentials_go_only_to_nodes_running_the_service(world: 
     worker.hear()
     service = world.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Put(replace(service, account=b"one")))
+    await world.commit(Put(replace(service, credentials=b"one")))
     changed, _ = worker.hear()
-    assert changed.tasks["t1"].has_account
+    assert changed.tasks["t1"].has_credentials
     assert {id: account.header for id, account in changed.accounts.items()} == {"web": "one"}
     assert other.hear()[0].accounts == {}
     service = world.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Put(replace(service, account=b"two")))
+    await world.commit(Put(replace(service, credentials=b"two")))
     assert worker.hear()[0].accounts["web"].header == "two"
     await world.put_task(make_web_task(state=TaskState.FAILED))
     assert worker.hear()[1]["accounts"] == ["web"]
@@ -309,8 +313,10 @@ async def test_registry_credentials_go_only_to_nodes_running_the_service(world: 
 
 
 async def test_volume_primary_and_replicas_receive_peer_addresses(world: AssignmentsHarness) -> None:
-    await world.commit(*(Put(Node(id=id, description=NodeDescription(peers=f"{id}:2378"))) for id in ("a", "b")))
-    home = VolumeHome(id="v", spec=VolumeHomeSpec(name="data"), node_id="a", copies=["b"], states={"a": VolumeState()})
+    await world.commit(*(Put(Node(id=id, description=NodeDescription(peer_address=f"{id}:2378"))) for id in ("a", "b")))
+    home = VolumePlacement(
+        id="v", spec=VolumePlacementSpec(name="data"), primary="a", replicas=["b"], states={"a": VolumeState()}
+    )
     await world.commit(Put(home))
     worker, copy, other = world.worker("a"), world.worker("b"), world.worker("c")
     assert (worker.assignments.homes["v"].addresses, worker.assignments.homes["v"].states) == ({"b": "b:2378"}, {})
@@ -318,7 +324,7 @@ async def test_volume_primary_and_replicas_receive_peer_addresses(world: Assignm
 
     node = world.store.view().get(Node, "b")
     assert node is not None
-    await world.commit(Put(replace(node, description=NodeDescription(peers="b:9"))))
+    await world.commit(Put(replace(node, description=NodeDescription(peer_address="b:9"))))
     for each in (worker, copy):
         each.hear()
     assert worker.assignments.homes["v"].addresses == {"b": "b:9"}
@@ -327,7 +333,7 @@ async def test_volume_primary_and_replicas_receive_peer_addresses(world: Assignm
 
 async def test_backup_target_nodes_get_peer_addresses_and_the_key_only_if_needed(world: AssignmentsHarness) -> None:
     def node(id: str, peers: str) -> Node:
-        return Node(id=id, description=NodeDescription(hostname=id, peers=peers))
+        return Node(id=id, description=NodeDescription(hostname=id, peer_address=peers))
 
     kept = Target(name="spare", repository=f"{NODES_PREFIX}a,b", key="k", environment={"A": "b"})
     target = BackupTarget(
@@ -337,9 +343,9 @@ async def test_backup_target_nodes_get_peer_addresses_and_the_key_only_if_needed
     first, second, home = (FakeWorker(id, world.directory, world.store) for id in "abc")
     assert ("spare" in home.holds["targets"], second.holds["targets"]["spare"].key) == (False, "")
 
-    plan = BackupPlan(to="spare", keep={"last": 1})
-    spec = VolumeHomeSpec(name="data", backup=plan)
-    await world.commit(Put(VolumeHome(id="v", spec=spec, node_id="c", copies=["b"])))
+    plan = BackupSchedule(to="spare", keep={"last": 1})
+    spec = VolumePlacementSpec(name="data", backup=plan)
+    await world.commit(Put(VolumePlacement(id="v", spec=spec, primary="c", replicas=["b"])))
     for worker in (first, second, home):
         worker.hear()
     assert second.holds["targets"]["spare"].key == "k", "it may save its copy"
@@ -348,10 +354,10 @@ async def test_backup_target_nodes_get_peer_addresses_and_the_key_only_if_needed
 
     await world.commit(Put(replace(node("b", "b:1"), version=world.store.view().get(Node, "b").version)))  # type: ignore[union-attr]
     home.hear()
-    assert [place.address for place in home.holds["targets"]["spare"].places] == ["a:7946", "b:1"]
+    assert [place.address for place in home.holds["targets"]["spare"].nodes] == ["a:7946", "b:1"]
     await world.commit(Delete(world.store.view().get(Node, "a")))  # type: ignore[arg-type]
     second.hear()
-    assert (second.holds["targets"]["spare"].key, len(second.holds["targets"]["spare"].places)) == ("k", 1)
+    assert (second.holds["targets"]["spare"].key, len(second.holds["targets"]["spare"].nodes)) == ("k", 1)
 
 
 async def test_running_task_is_sent_again_when_a_volume_command_changes(world: AssignmentsHarness) -> None:

@@ -41,14 +41,16 @@ async def test_attached_containers_and_node_addresses_are_peers(world: Assignmen
     await update_node(
         world,
         "n1",
-        guests=[AttachedContainer(container_id="c", network_id="front", addresses=["10.0.1.9/24", "fd00::9/64"])],
+        attached_containers=[
+            AttachedContainer(container_id="c", network_id="front", addresses=["10.0.1.9/24", "fd00::9/64"])
+        ],
     )
     assert two.hear()[0].peers["front/n1@c"].addresses == ["10.0.1.9", "fd00::9"]
     assert "front/t2" in one.hear()[0].peers, "the guest's node reaches the network, too"
     await update_node(world, "n1", attachments=[NetworkAttachment(network_id="ing", addresses=["10.0.0.5/24"])])
     own = one.hear()[0].peers["ing/n1"]
     assert own == two.hear()[0].peers["ing/n1"], "a node hears of its own address in the same words"
-    await update_node(world, "n1", guests=[], attachments=[])
+    await update_node(world, "n1", attached_containers=[], attachments=[])
     assert sorted(two.hear()[1]["peers"]) == ["front/n1@c", "ing/n1"]
 
 
@@ -106,7 +108,10 @@ async def _change_random_node(world: AssignmentsHarness, rng: Random) -> None:
         ]
         attachments = [NetworkAttachment(network_id="ing", addresses=["10.0.0.77/24"])]
         await update_node(
-            world, id, guests=rng.sample(guests, rng.randrange(3)), attachments=attachments[: rng.randrange(2)]
+            world,
+            id,
+            attached_containers=rng.sample(guests, rng.randrange(3)),
+            attachments=attachments[: rng.randrange(2)],
         )
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from common.model import Node, NodeDescription, VolumeHome, VolumeHomeSpec, VolumeState
+from common.model import Node, NodeDescription, VolumePlacement, VolumePlacementSpec, VolumeState
 from manager.dispatcher.volume_states import MAX_ERROR_LENGTH, MAX_SET_ASIDE_NAMES, VolumeStateWriter, placement_changes
 from manager.store.base import Change, Put, View
 from manager.store.memory_log import MemoryLog
@@ -12,16 +12,16 @@ from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 
 EMPTY_STATE = VolumeState()
-PRIMARY_STATE = VolumeState(number=1, size=5)
-REPLICA_STATE = VolumeState(number=1, taken=datetime(2026, 1, 1, tzinfo=UTC))
+PRIMARY_STATE = VolumeState(epoch=1, size=5)
+REPLICA_STATE = VolumeState(epoch=1, taken_at=datetime(2026, 1, 1, tzinfo=UTC))
 
 
-def make_placement(name: str, **states: VolumeState) -> VolumeHome:
-    return VolumeHome(id=name, spec=VolumeHomeSpec(name=name), node_id="n1", states=states)
+def make_placement(name: str, **states: VolumeState) -> VolumePlacement:
+    return VolumePlacement(id=name, spec=VolumePlacementSpec(name=name), primary="n1", states=states)
 
 
 def stored_states(view: View, name: str) -> dict[str, VolumeState]:
-    (found,) = view.find(VolumeHome, "name", name)
+    (found,) = view.find(VolumePlacement, "name", name)
     return found.states
 
 
@@ -35,7 +35,7 @@ async def test_empty_state_is_stored_only_for_the_primary() -> None:
             ("n3", "other"): REPLICA_STATE,
         }
         (put,) = placement_changes(store.view(), batch)
-        assert isinstance(put.object, VolumeHome)
+        assert isinstance(put.object, VolumePlacement)
         assert put.object.states == {"n1": EMPTY_STATE, "n3": REPLICA_STATE}
         assert placement_changes(store.view(), {("n2", "a"): REPLICA_STATE}) == []
 
@@ -48,7 +48,7 @@ class ConflictingStore(StateStore):
     async def commit(self, wanted: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         if self.meddle:
             self.meddle -= 1
-            await super().commit([Put(*self.view().find(VolumeHome, "name", "a"))])
+            await super().commit([Put(*self.view().find(VolumePlacement, "name", "a"))])
         return await super().commit(wanted)
 
 
@@ -64,18 +64,16 @@ async def test_full_report_replaces_all_states_of_the_node() -> None:
         store = ConflictingStore(opened._log, opened._machine, opened._clock)
         made = VolumeStateWriter(store)
         async with background_tasks(made.run()):
-            made.put("n2", {"b": PRIMARY_STATE, "unknown": PRIMARY_STATE}, whole=True)
+            made.put("n2", {"b": PRIMARY_STATE, "unknown": PRIMARY_STATE}, complete=True)
             await eventually(lambda: stored_states(opened.view(), "b") == {"n2": PRIMARY_STATE})
             await eventually(lambda: stored_states(opened.view(), "a") == {})
-            made.put("n2", {"a": VolumeState(trouble="x" * 9999, aside=["y"] * 999)}, whole=False)
+            made.put("n2", {"a": VolumeState(error="x" * 9999, preserved_volumes=["y"] * 999)}, complete=False)
             await eventually(lambda: "n2" in stored_states(opened.view(), "a"))
             node = Node(id="5tb3dj8p4j2hh2kq9yeyp5a1w", description=NodeDescription(hostname="db2"))
             await opened.commit([Put(node)])
-            made.put("n2", {"b": VolumeState(trouble=f"no copy on node {node.id}: it is off")}, whole=False)
-            await eventually(
-                lambda: stored_states(opened.view(), "b")["n2"].trouble == "no copy on node db2: it is off"
-            )
+            made.put("n2", {"b": VolumeState(error=f"no copy on node {node.id}: it is off")}, complete=False)
+            await eventually(lambda: stored_states(opened.view(), "b")["n2"].error == "no copy on node db2: it is off")
         told = stored_states(opened.view(), "a")["n2"]
-        assert (len(told.trouble), len(told.aside)) == (MAX_ERROR_LENGTH, MAX_SET_ASIDE_NAMES)
+        assert (len(told.error), len(told.preserved_volumes)) == (MAX_ERROR_LENGTH, MAX_SET_ASIDE_NAMES)
         assert stored_states(opened.view(), "c") == {"n3": REPLICA_STATE}
         assert store.meddle == 0

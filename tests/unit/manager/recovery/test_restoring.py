@@ -38,10 +38,10 @@ async def test_restore_demotes_former_managers_and_keeps_other_state() -> None:
     old, own, same = (found[Node, id] for id in (MANAGER_ID, "new", worker.node_id))
     for found_node in (old, own, same):
         assert isinstance(found_node, Node)
-    assert (old.spec.role, old.manager_status, old.manages) == ("worker", None, False)
+    assert (old.spec.role, old.manager_status, old.was_manager) == ("worker", None, False)
     assert old.demoted_at.timestamp() > 0
     assert own.manager_status is not None
-    assert (own.spec.role, own.manager_status.addr, own.manages) == ("manager", ADDRESS, True)
+    assert (own.spec.role, own.manager_status.addr, own.was_manager) == ("manager", ADDRESS, True)
     assert same.version.index <= content.revision
 
 

@@ -34,7 +34,7 @@ PublishedPort PublishMode
 
 
 def load(*, fields: list[str]) -> NodeLoad:
-    return NodeLoad(Node(id="n", description=NodeDescription(task_fields=fields), status=NodeStatus(state="ready")))
+    return NodeLoad(Node(id="n", description=NodeDescription(features=fields), status=NodeStatus(state="ready")))
 
 
 def rejection_reason(node: NodeLoad, ports: tuple[PortConfig, ...] = (), **fields: Any) -> str:

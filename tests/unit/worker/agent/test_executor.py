@@ -38,12 +38,12 @@ def prepare(id: str) -> TaskAction:
 async def test_results_come_back_as_events() -> None:
     host = FakeHost()
     [prepared] = await execute_actions(host, prepare("t1"))
-    assert prepared.seen is not None
-    assert (prepared.seen.phase, prepared.error) == (ContainerPhase.CREATED, "")
+    assert prepared.observed is not None
+    assert (prepared.observed.phase, prepared.error) == (ContainerPhase.CREATED, "")
     [started] = await execute_actions(host, TaskAction(ActionKind.START, "t1"))
-    assert started.seen == host.containers["t1"]
+    assert started.observed == host.containers["t1"]
     [removed] = await execute_actions(host, TaskAction(ActionKind.REMOVE, "t1"))
-    assert (removed.seen, removed.error, host.containers) == (None, "", {})
+    assert (removed.observed, removed.error, host.containers) == (None, "", {})
 
 
 async def test_failed_prepare_reports_its_error_and_is_not_retried() -> None:
@@ -110,4 +110,4 @@ async def test_actions_bind_task_and_service_to_the_log_context() -> None:
     ]
     assert "task" not in get_contextvars()
     assert sum(measures.actions.values()) == 2
-    assert measures.spent[ActionKind.PREPARE].count == 1
+    assert measures.durations[ActionKind.PREPARE].count == 1

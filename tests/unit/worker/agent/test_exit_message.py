@@ -50,7 +50,7 @@ async def test_long_exit_message_keeps_only_its_tail() -> None:
 
 async def test_unhealthy_container_reports_health_check_output() -> None:
     results = (HealthResult(NOW, NOW, 1, "connection refused\n"), HealthResult(NOW, NOW, -1, "cut off by the stop"))
-    health = Health(status="unhealthy", log=results, said=results[0].output)
+    health = Health(status="unhealthy", log=results, last_output=results[0].output)
     for state in (
         ContainerState(status="running", health=health),
         ContainerState(status="exited", manually_stopped=True, health=health),

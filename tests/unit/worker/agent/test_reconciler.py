@@ -44,7 +44,7 @@ class ReconcilerHarness:
         action = next(a for a in self.open if a.task_id == id)
         assert action.kind is kind
         self.open.remove(action)
-        self._took(self.reconciler.finish_action(ActionResult(action=action, seen=result, error=error), NOW))
+        self._took(self.reconciler.finish_action(ActionResult(action=action, observed=result, error=error), NOW))
 
     def up(self, wanted: Task | None = None, **health: str) -> None:
         self.assign(wanted or task())
@@ -187,7 +187,7 @@ def test_unhealthy_container_keeps_running_with_on_unhealthy_continue(before: st
     """The task reports the failing check, clears it on recovery, and ends according to the exit code."""
     world = ReconcilerHarness()
     world.up(task(on_unhealthy=CONTINUE), health=before)
-    world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy", last_words="no curl"))
+    world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy", exit_message="no curl"))
     assert (world.kinds, world.states["t1"][-1]) == ([], S.RUNNING)
     assert world.errors["t1"] == "unhealthy container: no curl"
     world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="healthy"))
@@ -313,7 +313,7 @@ def test_task_is_reevaluated_when_a_dependency_arrives(kind: str) -> None:
         "networks": task(networks=("x",)),
         "secrets": task(secrets=[SecretReference(secret_id="x", secret_name="x")]),
         "configs": task(configs=[ConfigReference(config_id="x", config_name="x")]),
-        "accounts": msgspec.structs.replace(task(), service_id="x", has_account=True),
+        "accounts": msgspec.structs.replace(task(), service_id="x", has_credentials=True),
     }[kind]
     before = make_assignments(needy)
     assert reconciler.assign(before, NOW) == []
@@ -400,7 +400,7 @@ class Simulation:
         error = "" if works else "it broke"
         self.took(
             self.reconciler.finish_action(
-                ActionResult(action=action, seen=self.containers.get(id) if works else None, error=error), NOW
+                ActionResult(action=action, observed=self.containers.get(id) if works else None, error=error), NOW
             )
         )
         if id not in self.reconciler:

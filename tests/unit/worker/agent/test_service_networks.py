@@ -52,7 +52,7 @@ class FakeClusterNetworks:
     def attached_containers(self) -> Sequence[str]:
         return []
 
-    async def ensure_network(self, network: Network, *, patient: bool = False) -> None:
+    async def ensure_network(self, network: Network, *, wait: bool = False) -> None:
         if network.id in self.broken or (network.id not in self.known and len(self.known) >= self.room):
             raise Conflict("its subnet is in use")
         if network.id not in self.known:

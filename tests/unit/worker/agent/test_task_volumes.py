@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Unavailable
-from common.model import ContainerSpec, Task, TaskSpec, TaskState, VolumeHome, VolumeHomeSpec, VolumeState
+from common.model import ContainerSpec, Task, TaskSpec, TaskState, VolumePlacement, VolumePlacementSpec, VolumeState
 from common.model.shared import Mount, VolumeOptions
 from common.protocol.wire import Assignments, Message, VolumeStates
 from tests.harness.serving import background_tasks
@@ -72,8 +72,8 @@ async def world() -> VolumeHarness:
     return VolumeHarness()
 
 
-def make_placement(node_id: str = "a", **more: Any) -> VolumeHome:
-    return VolumeHome(id="home", spec=VolumeHomeSpec(name="data"), node_id=node_id, **more)
+def make_placement(node_id: str = "a", **more: Any) -> VolumePlacement:
+    return VolumePlacement(id="home", spec=VolumePlacementSpec(name="data"), primary=node_id, **more)
 
 
 def task(source: str = "data", labels: dict[str, str] | None = None, **more: Any) -> Task:
@@ -112,21 +112,21 @@ async def test_task_is_shut_down_when_its_volumes_primary_is_another_node(
 
 
 async def test_per_slot_volume_name_is_expanded_to_find_its_placement(world: VolumeHarness) -> None:
-    spec = VolumeHomeSpec(name="data-3")
-    other = VolumeHome(id="home", spec=spec, node_id="b")
+    spec = VolumePlacementSpec(name="data-3")
+    other = VolumePlacement(id="home", spec=spec, primary="b")
     assigned = Assignments(tasks={"t": task("data-{{.Task.Slot}}")}, homes={"home": other})
     assert world.made.set_desired(assigned).tasks["t"].desired_state is TaskState.SHUTDOWN
 
 
 async def test_task_waits_only_for_volumes_with_a_placement(world: VolumeHarness) -> None:
     world.made.set_desired(Assignments(homes={"home": make_placement()}))
-    world.copies.told["data"] = VolumeState(number=1)
+    world.copies.told["data"] = VolumeState(epoch=1)
     await world.made.ensure_ready(task(service_annotations={}), ["data", "free"])
     assert [names for names in world.copies.asked if names] == [["data"]]
 
 
 async def test_lost_volume_is_not_recreated_while_replicas_exist(world: VolumeHarness) -> None:
-    world.made.set_desired(Assignments(homes={"home": make_placement(states={"b": VolumeState(number=1)})}))
+    world.made.set_desired(Assignments(homes={"home": make_placement(states={"b": VolumeState(epoch=1)})}))
     world.copies.told["data"] = VolumeState()
     with pytest.raises(Unavailable, match="volume data is not here any more: a copy takes its place soon"):
         await world.made.ensure_ready(task(), ["data"])
@@ -167,7 +167,7 @@ async def test_volume_states_are_sent_in_full_and_then_incrementally(world: Volu
     async def send(message: Message) -> None:
         sent.append(message)
 
-    one, two = VolumeState(number=1), VolumeState(number=2)
+    one, two = VolumeState(epoch=1), VolumeState(epoch=2)
     world.copies.told = {"data": one, "other": one}
     async with background_tasks(world.made.serve(send)):
         await eventually(lambda: len(sent) == 1)
@@ -187,12 +187,12 @@ async def test_volume_states_include_backup_status(world: VolumeHarness) -> None
         sent.append(message)
 
     at = datetime(2026, 5, 1, tzinfo=UTC)
-    world.copies.told = {"data": VolumeState(number=1)}
-    world.saved = {"data": VolumeState(backed_up=at, trouble="backup: the line is cut")}
+    world.copies.told = {"data": VolumeState(epoch=1)}
+    world.saved = {"data": VolumeState(backed_up_at=at, error="backup: the line is cut")}
     async with background_tasks(world.made.serve(send)):
         await eventually(lambda: bool(sent))
     assert sent == [
-        VolumeStates(states={"data": VolumeState(number=1, backed_up=at, trouble="backup: the line is cut")})
+        VolumeStates(states={"data": VolumeState(epoch=1, backed_up_at=at, error="backup: the line is cut")})
     ]
 
 
@@ -207,14 +207,14 @@ async def test_volume_is_handed_over_once_no_container_uses_it(
         assert isinstance(message, VolumeStates)
         sent.append(message)
 
-    world.copies.told["data"] = VolumeState(number=1)
+    world.copies.told["data"] = VolumeState(epoch=1)
     world.copies.refuses = 1
     container = world.run_with_it("web")
     async with background_tasks(world.made.run()), background_tasks(world.made.serve(send)):
-        world.made.set_desired(Assignments(homes={"home": make_placement(moving="b", closed=True, closing=4)}))
-        await eventually(lambda: bool(sent) and "container web uses the volume" in sent[-1].states["data"].trouble)
+        world.made.set_desired(Assignments(homes={"home": make_placement(move_target="b", closed=True, close_count=4)}))
+        await eventually(lambda: bool(sent) and "container web uses the volume" in sent[-1].states["data"].error)
         assert world.copies.sent == []
         container.is_alive = False
-        await eventually(lambda: sent[-1].states["data"].handed == 4)
+        await eventually(lambda: sent[-1].states["data"].handoff_count == 4)
         assert world.copies.sent == [("data", "b")]
-        assert sent[-1].states["data"].trouble == ""
+        assert sent[-1].states["data"].error == ""

@@ -88,7 +88,7 @@ async def test_client_eof_closes_process_stdin(tmp_path: Path) -> None:
 async def test_detach_keys_end_session_without_closing_stdin(tmp_path: Path) -> None:
     process = FakeProcess(stays=True)
     assert (
-        await attach(FakeClient(b"ls\x10", b"\x11"), process, tmp_path, stdin=True, keys=b"\x10\x11")
+        await attach(FakeClient(b"ls\x10", b"\x11"), process, tmp_path, stdin=True, detach_keys=b"\x10\x11")
         is AttachOutcome.DETACHED
     )
     assert (process.stdin, process.stdin_closed.is_set()) == (b"ls", False)

@@ -20,6 +20,6 @@ async def test_commit_succeeds_if_container_exits_while_paused() -> None:
 
     engine: Any = SimpleNamespace(runtime=SimpleNamespace(pause=pause, resume=resume))
     container: Any = SimpleNamespace(id="a", running=True, paused=False, lock=asyncio.Lock())
-    async with _frozen(engine, container, wanted=True):
+    async with _frozen(engine, container, enabled=True):
         steps.append("commit")
     assert steps == ["pause", "commit", "resume"]

@@ -6,7 +6,18 @@ from typing import Any
 import msgspec
 
 from worker.api.buildstream import ClassicFormatter
-from worker.builder.base import BuildStep, Cached, Done, Failed, Kept, Log, Planned, Started, Transfer, Warned
+from worker.builder.base import (
+    BuildPlanned,
+    BuildStep,
+    BuildWarning,
+    StageSaved,
+    StepCached,
+    StepCompleted,
+    StepFailed,
+    StepOutput,
+    StepStarted,
+    TransferProgress,
+)
 from worker.builder.intermediate import IntermediateContainers
 
 NOW = datetime(2024, 1, 1, tzinfo=UTC)
@@ -15,7 +26,7 @@ NOW = datetime(2024, 1, 1, tzinfo=UTC)
 def step(number: int, text: str = "RUN x", *, runs: bool = False, after: BuildStep | None = None) -> BuildStep:
     inputs = (after.id,) if after else ()
     place = {"number": number, "total": 3, "stage_number": number, "stage_total": 3}
-    return BuildStep(id=f"sha256:{text}{number}", text=text, runs=runs, inputs=inputs, **place)
+    return BuildStep(id=f"sha256:{text}{number}", text=text, runs_container=runs, inputs=inputs, **place)
 
 
 class FakeContainers(IntermediateContainers):
@@ -28,8 +39,10 @@ class FakeContainers(IntermediateContainers):
 class RecordedStream:
     def __init__(self, *steps: BuildStep, succeeded: bool = False) -> None:
         self.messages: list[dict[str, Any]] = []
-        self.tell = ClassicFormatter(self.messages.append, FakeContainers(None, succeeded=succeeded, failed=True))
-        self.tell(Planned(steps))
+        self.tell = ClassicFormatter(
+            self.messages.append, FakeContainers(None, keep_succeeded=succeeded, keep_failed=True)
+        )
+        self.tell(BuildPlanned(steps))
 
     @property
     def text(self) -> str:
@@ -39,20 +52,20 @@ class RecordedStream:
 def test_retained_container_is_not_reported_as_removed() -> None:
     one = step(1, runs=True)
     stream = RecordedStream(one, succeeded=True)
-    stream.tell(Started(one, NOW))
-    stream.tell(Done(one, NOW, "abc"))
+    stream.tell(StepStarted(one, NOW))
+    stream.tell(StepCompleted(one, NOW, "abc"))
     assert stream.text == "Step 1/3 : RUN x\n ---> Running in RUN x1\n ---> abc\n"
 
 
 def test_run_step_reports_container_and_output() -> None:
     one = step(1, runs=True)
     stream = RecordedStream(one)
-    stream.tell(Started(one, NOW))
+    stream.tell(StepStarted(one, NOW))
     assert stream.text == "Step 1/3 : RUN x\n"
-    stream.tell(Log(one, 1, "ö".encode()[:1]))
-    stream.tell(Log(one, 1, "ö".encode()[1:] + b"\n"))
-    stream.tell(Log(one, 2, b"bad\n"))
-    stream.tell(Done(one, NOW, "abc"))
+    stream.tell(StepOutput(one, 1, "ö".encode()[:1]))
+    stream.tell(StepOutput(one, 1, "ö".encode()[1:] + b"\n"))
+    stream.tell(StepOutput(one, 2, b"bad\n"))
+    stream.tell(StepCompleted(one, NOW, "abc"))
     assert stream.text == (
         "Step 1/3 : RUN x\n ---> Running in RUN x1\nö\n\x1b[91mbad\n\x1b[0m"
         " ---> Removed intermediate container RUN x1\n ---> abc\n"
@@ -62,7 +75,7 @@ def test_run_step_reports_container_and_output() -> None:
 def test_a_cached_step_does_not_run() -> None:
     one = step(1, runs=True)
     stream = RecordedStream(one)
-    for event in (Started(one, NOW), Cached(one), Done(one, NOW, "abc")):
+    for event in (StepStarted(one, NOW), StepCached(one), StepCompleted(one, NOW, "abc")):
         stream.tell(event)
     assert stream.text == "Step 1/3 : RUN x\n ---> Using cache\n ---> abc\n"
 
@@ -71,11 +84,11 @@ def test_parallel_steps_are_reported_in_order() -> None:
     one, two, three = (step(number, f"RUN {number}") for number in (1, 2, 3))
     stream = RecordedStream(one, two, three)
     for started in (three, one, two):
-        stream.tell(Started(started, NOW))
-    stream.tell(Done(three, NOW, "c"))
-    stream.tell(Done(two, NOW, "b"))
+        stream.tell(StepStarted(started, NOW))
+    stream.tell(StepCompleted(three, NOW, "c"))
+    stream.tell(StepCompleted(two, NOW, "b"))
     assert stream.text == "Step 1/3 : RUN 1\n"
-    stream.tell(Done(one, NOW, "a"))
+    stream.tell(StepCompleted(one, NOW, "a"))
     lines = [f"Step {n}/3 : RUN {n}\n ---> {result}\n" for n, result in ((1, "a"), (2, "b"), (3, "c"))]
     assert stream.text == "".join(lines)
 
@@ -84,10 +97,15 @@ def test_image_id_of_a_stage_is_reported_before_the_next_stage() -> None:
     one, two = step(1, "FROM a"), step(2, "FROM b")
     one = msgspec.structs.replace(one, stage_total=1)
     stream = RecordedStream(one, two)
-    for event in (Started(one, NOW), Started(two, NOW), Done(one, NOW, "a"), Done(two, NOW, "b")):
+    for event in (
+        StepStarted(one, NOW),
+        StepStarted(two, NOW),
+        StepCompleted(one, NOW, "a"),
+        StepCompleted(two, NOW, "b"),
+    ):
         stream.tell(event)
     assert stream.text == "Step 1/3 : FROM a\n ---> a\n"
-    stream.tell(Kept(one, "sha256:a"))
+    stream.tell(StageSaved(one, "sha256:a"))
     assert stream.messages[2] == {"aux": {"ID": "sha256:a"}}
     assert stream.text.endswith("Step 2/3 : FROM b\n ---> b\n")
 
@@ -95,11 +113,11 @@ def test_image_id_of_a_stage_is_reported_before_the_next_stage() -> None:
 def test_output_of_failed_step_is_flushed_immediately() -> None:
     one, two = step(1, "RUN 1"), step(2, "RUN 2")
     stream = RecordedStream(one, two)
-    stream.tell(Started(one, NOW))
-    stream.tell(Started(two, NOW))
-    stream.tell(Log(two, 1, b"why\n"))
+    stream.tell(StepStarted(one, NOW))
+    stream.tell(StepStarted(two, NOW))
+    stream.tell(StepOutput(two, 1, b"why\n"))
     assert "why" not in stream.text
-    stream.tell(Failed(two, NOW, "no", 1))
+    stream.tell(StepFailed(two, NOW, "no", 1))
     assert stream.text == "Step 1/3 : RUN 1\nStep 2/3 : RUN 2\nwhy\n"
 
 
@@ -107,10 +125,15 @@ def test_onbuild_triggers_are_reported_and_export_step_is_hidden() -> None:
     one = step(1, "FROM a")
     trigger, export = step(0, "RUN trigger", after=one), step(0, "exporting to image", after=one)
     stream = RecordedStream(one)
-    for event in (Started(one, NOW), Done(one, NOW, "a"), Started(trigger, NOW), Done(trigger, NOW, "t")):
+    for event in (
+        StepStarted(one, NOW),
+        StepCompleted(one, NOW, "a"),
+        StepStarted(trigger, NOW),
+        StepCompleted(trigger, NOW, "t"),
+    ):
         stream.tell(event)
-    stream.tell(Started(export, NOW))
-    stream.tell(Done(export, NOW, "e"))
+    stream.tell(StepStarted(export, NOW))
+    stream.tell(StepCompleted(export, NOW, "e"))
     assert stream.text == "Step 1/3 : FROM a\n ---> a\n# Executing a build trigger : RUN trigger\n ---> t\n"
 
 
@@ -118,6 +141,6 @@ def test_transfers_and_warnings_are_forwarded() -> None:
     one = step(1)
     stream = RecordedStream(one)
     message: dict[str, object] = {"status": "Downloading", "id": "x"}
-    stream.tell(Transfer(one, name="x", status="Downloading", message=message))
-    stream.tell(Warned("odd"))
+    stream.tell(TransferProgress(one, name="x", status="Downloading", message=message))
+    stream.tell(BuildWarning("odd"))
     assert stream.messages == [message, {"stream": "[Warning] odd\n"}]

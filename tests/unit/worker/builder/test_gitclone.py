@@ -66,7 +66,7 @@ def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 async def test_submodule_fetch_cannot_use_host_ssh_key(url: str, tmp_path: Path) -> None:
     own = tmp_path / "own"
     own.mkdir()
-    for command in fetch_commands(GitSource(url), own, "", whole=True):
+    for command in fetch_commands(GitSource(url), own, "", full_history=True):
         run("env", *(f"{name}={value}" for name, value in user_git_environment().items()), *command)
     assert (own / "sub" / "file").read_text() == "x", "a user has that key"
     others = tmp_path / "others"

@@ -45,7 +45,7 @@ class FakeDaemon:
         answer = mirror.update({"folder": str(self.folder), "client": "shoal", "now": 0}, iter([transfer]))
         if "wanted" in answer:
             self.meanwhile()
-            raise ApiError(409, "lacking", answer={"Wanted": answer["wanted"]})
+            raise ApiError(409, "lacking", response_body={"Wanted": answer["wanted"]})
         return str(answer["identity"])
 
     def take(self, source: Path) -> Any:
@@ -86,7 +86,7 @@ def _unpack_archive(source: Path, into: Path) -> Path:
                 iter([b"".join([*ContextDirectory(str(source)).tar_members(), TAR_END])]),
                 into,
                 ExtractOptions(whiteouts=False),
-                new=False,
+                create=False,
             )
     finally:
         os.umask(mask)

@@ -32,7 +32,7 @@ def test_only_needed_stages_are_planned() -> None:
 def test_stage_bases_and_dependencies_are_resolved() -> None:
     found = plan(TAG="4")
     assert [stage.base for stage in found.stages] == ["alpine:4", 0, "scratch"]
-    assert [stage.needs for stage in found.stages] == [(), (0,), (1,)]
+    assert [stage.dependencies for stage in found.stages] == [(), (0,), (1,)]
 
 
 def test_stage_can_copy_only_from_earlier_stages() -> None:

@@ -134,7 +134,7 @@ def test_ignored_cdi_entries_are_reported(tmp_path: Path) -> None:
     found = discover_cdi_devices([str(tmp_path)])
     assert list(found.devices) == ["vendor.com/x=b", "v.com/y=c"]
     words = ["devices[0].containerEdits.netDevices", "Invalid enum value 'atNoon'", "one.json and in "]
-    assert all(any(word in note for note in found.notes) for word in words)
+    assert all(any(word in note for note in found.warnings) for word in words)
     with pytest.raises(InvalidArgument, match="neither counts"):
         inject_devices(
             minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=a"])], [str(tmp_path)]

@@ -171,7 +171,7 @@ def test_probe_output_of_stopped_container_does_not_replace_failure_reason() -> 
     )
     stopped = msgspec.structs.replace(state, manually_stopped=True)
     health = apply_probe_result(stopped, HealthResult(NOW, NOW, -1, "OCI runtime exec failed"), check, 2.0)
-    assert (health.said, health.log[-1].output) == ("no database", "OCI runtime exec failed")
+    assert (health.last_output, health.log[-1].output) == ("no database", "OCI runtime exec failed")
 
 
 @pytest.mark.parametrize(
@@ -187,9 +187,9 @@ def test_container_that_is_not_running_is_shown_as_unhealthy(status: str, shown:
 
 def test_a_long_start_interval_ends_with_the_start_period() -> None:
     check = HealthConfig(test=["CMD", "x"], interval=2 * 10**9, start_period=10 * 10**9, start_interval=3600 * 10**9)
-    assert next_probe_delay(Health(), check, passed=4) == 8
-    assert next_probe_delay(Health(), check, passed=10) == 2
-    assert next_probe_delay(Health(status="healthy"), check, passed=4) == 2
+    assert next_probe_delay(Health(), check, uptime=4) == 8
+    assert next_probe_delay(Health(), check, uptime=10) == 2
+    assert next_probe_delay(Health(status="healthy"), check, uptime=4) == 2
 
 
 def _result(second: float, code: int) -> HealthResult:

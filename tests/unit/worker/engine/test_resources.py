@@ -73,7 +73,7 @@ def test_device_request_is_preserved_unchanged() -> None:
 
 
 def test_ulimit_above_host_limit_is_clamped_with_warning(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("worker.engine.spec.ulimits._may_raise", lambda: False)
+    monkeypatch.setattr("worker.engine.spec.ulimits._can_raise_limits", lambda: False)
     own = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     completed, warnings = complete_resources(
         parse_resources({"Ulimits": [{"Name": "nofile", "Soft": 100, "Hard": own + 1}]})
@@ -113,7 +113,7 @@ def test_resources_are_translated_to_oci_format() -> None:
         "pids": {"limit": 9},
     }
     assert oci_resources(parse_resources({"PidsLimit": -1})) == {}
-    assert oci_resources(parse_resources({"PidsLimit": -1}), changing=True)["pids"] == {"limit": -1}
+    assert oci_resources(parse_resources({"PidsLimit": -1}), for_update=True)["pids"] == {"limit": -1}
 
 
 def test_limit_unsupported_by_kernel_is_discarded_with_warning(monkeypatch: pytest.MonkeyPatch) -> None:

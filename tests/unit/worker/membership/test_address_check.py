@@ -51,7 +51,7 @@ def test_automatically_chosen_address_follows_the_host() -> None:
         "192.0.2.8:4000",
         ["192.0.2.1:2377", "192.0.2.8:4000"],
     )
-    assert (found.trouble, found.double) == ("", False)
+    assert (found.error, found.is_clone) == ("", False)
 
 
 def test_external_address_is_kept_although_no_interface_has_it() -> None:
@@ -72,9 +72,9 @@ def test_manager_that_cannot_choose_an_address_reports_the_remedy(
 ) -> None:
     found = _check_address(_identity(kind), interfaces)
     assert found.identity == _identity(kind)
-    assert "the address 192.0.2.7, at which" in found.trouble
-    assert reason in found.trouble
-    assert "leave and join again" in found.trouble
+    assert "the address 192.0.2.7, at which" in found.error
+    assert reason in found.error
+    assert "leave and join again" in found.error
 
 
 @pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL])
@@ -89,6 +89,6 @@ def test_worker_advertises_its_source_address_toward_the_managers(kind: str) -> 
 @pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL, ADDRESS_EXTERNAL])
 def test_cloned_manager_is_detected_and_keeps_the_old_address(kind: str) -> None:
     found = _check_address(_identity(kind), NEW, "n1")
-    assert (found.double, found.identity) == (True, _identity(kind))
-    assert "another machine is node n1 too" in found.trouble
-    assert not _check_address(_identity(kind), NEW, "n2").double
+    assert (found.is_clone, found.identity) == (True, _identity(kind))
+    assert "another machine is node n1 too" in found.error
+    assert not _check_address(_identity(kind), NEW, "n2").is_clone

@@ -25,17 +25,19 @@ def test_default_advertises_the_only_address_and_listens_on_all() -> None:
 
 def test_preferred_address_is_advertised_unless_one_is_specified() -> None:
     assert (
-        resolve_node_addresses("0.0.0.0:4000", "", "", TWO_INTERFACES, best="198.51.100.7").advertise
+        resolve_node_addresses("0.0.0.0:4000", "", "", TWO_INTERFACES, default_host="198.51.100.7").advertise
         == "198.51.100.7:4000"
     )
     assert (
-        resolve_node_addresses("eth0:4000", "", "", TWO_INTERFACES, best="198.51.100.7").advertise == "192.0.2.7:4000"
+        resolve_node_addresses("eth0:4000", "", "", TWO_INTERFACES, default_host="198.51.100.7").advertise
+        == "192.0.2.7:4000"
     )
     assert (
-        resolve_node_addresses("", "192.0.2.7", "", TWO_INTERFACES, best="198.51.100.7").advertise == "192.0.2.7:2377"
+        resolve_node_addresses("", "192.0.2.7", "", TWO_INTERFACES, default_host="198.51.100.7").advertise
+        == "192.0.2.7:2377"
     )
     assert (
-        resolve_node_addresses("[::]:4000", "", "", TWO_INTERFACES, best="2001:db8::7").advertise
+        resolve_node_addresses("[::]:4000", "", "", TWO_INTERFACES, default_host="2001:db8::7").advertise
         == "[2001:db8::7]:4000"
     )
 

@@ -24,7 +24,7 @@ async def test_differences_remaining_after_repair_are_counted_until_fixed(
     async def repair() -> None:
         there.update(repairs.pop(0))
 
-    check = Check(name="bridge br0", wanted=lambda: wanted, repair=repair, ask=observe)
+    check = Check(name="bridge br0", desired=lambda: wanted, repair=repair, fetch=observe)
     threads: Any = None
     made = NetworkDoctor(threads, [lambda: [check]])
     await made.run_checks()

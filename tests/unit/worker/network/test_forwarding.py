@@ -24,7 +24,7 @@ def test_mac_address_is_derived_from_ipv4_if_available() -> None:
     assert forwarding.desired_entries([peer("10.0.0.5")]) == ONE_PEER
     both = forwarding.desired_entries([peer("fd00::1:5", "10.0.0.5")])
     assert both.fdb == ONE_PEER.fdb
-    assert both.neighbours == {"10.0.0.5": "02:42:0a:00:00:05", "fd00::1:5": "02:42:0a:00:00:05"}
+    assert both.neighbors == {"10.0.0.5": "02:42:0a:00:00:05", "fd00::1:5": "02:42:0a:00:00:05"}
     assert forwarding.desired_entries([peer("fd00::1:5")]).fdb == {"02:42:00:01:00:05": "192.0.2.1"}
     assert forwarding.desired_entries([peer()]) == NO_PEERS
     for text in ("10.1.2.3", "fd00::1:5"):
@@ -78,7 +78,10 @@ def test_peer_host_may_have_an_ipv6_address() -> None:
 
 
 LOCAL_MESH = IngressMesh(
-    interface="br-x", own=("10.0.0.2",), here=frozenset({"10.0.0.5"}), open=frozenset({"10.0.0.5"})
+    interface="br-x",
+    host_addresses=("10.0.0.2",),
+    local_tasks=frozenset({"10.0.0.5"}),
+    no_snat_tasks=frozenset({"10.0.0.5"}),
 )
 
 
@@ -88,7 +91,12 @@ def test_mesh_skips_snat_for_local_backends() -> None:
         "flush chain inet t postrouting\n"
         'add rule inet t postrouting oifname "br-x" ct status dnat ip daddr != @open4 snat ip to 10.0.0.2\n'
     )
-    moved = IngressMesh(interface="br-x", own=("10.0.0.2",), here=frozenset({"10.0.0.6"}), open=frozenset({"10.0.0.6"}))
+    moved = IngressMesh(
+        interface="br-x",
+        host_addresses=("10.0.0.2",),
+        local_tasks=frozenset({"10.0.0.6"}),
+        no_snat_tasks=frozenset({"10.0.0.6"}),
+    )
     assert balance.snat_update_script("t", LOCAL_MESH, moved) == (
         "delete element inet t open4 { 10.0.0.5 }\nadd element inet t open4 { 10.0.0.6 }\n"
     )
@@ -97,7 +105,9 @@ def test_mesh_skips_snat_for_local_backends() -> None:
 
 def test_mesh_reaches_remote_backends_only_with_an_address_of_that_family() -> None:
     assert [LOCAL_MESH.can_reach(address) for address in ("10.0.0.5", "10.0.0.9", "fd00::9")] == [True, True, False]
-    assert [IngressMesh(here=LOCAL_MESH.here).can_reach(address) for address in ("10.0.0.5", "10.0.0.9")] == [
+    assert [
+        IngressMesh(local_tasks=LOCAL_MESH.local_tasks).can_reach(address) for address in ("10.0.0.5", "10.0.0.9")
+    ] == [
         True,
         False,
     ]

@@ -28,7 +28,7 @@ def completed_ipam(
         IPAM(config=list(configs)),
         versions,
         pools=POOLS,
-        taken=[ip_network(text) for text in taken],
+        used=[ip_network(text) for text in taken],
         routed=[ip_network(text) for text in routed],
     )
 
@@ -94,7 +94,7 @@ def test_two_subnets_of_one_network_must_not_overlap() -> None:
 def test_other_drivers_and_options_are_refused() -> None:
     for wanted in (IPAM(driver="dhcp"), IPAM(options={"a": "b"})):
         with pytest.raises(Unsupported):
-            resolve_ipam(wanted, (4,), pools=POOLS, taken=(), routed=())
+            resolve_ipam(wanted, (4,), pools=POOLS, used=(), routed=())
 
 
 @pytest.mark.parametrize("text", ["10.0.0.0/8", "10.0.0.0/8:4", "x:24", "10.0.0.0/8:33", "10.0.0.0/8:x"])

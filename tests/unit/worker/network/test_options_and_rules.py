@@ -166,12 +166,12 @@ def test_ingress_ports_route_to_ready_reachable_backends() -> None:
     backends = [Backend(task_id="a", address="10.0.0.6"), Backend(task_id="b", address="10.0.0.5", ready=True),
                 Backend(task_id="c", address="10.0.0.7", ready=False)]  # fmt: skip
     whole = ServiceEndpoint(service_id="s", service_name="s", network_id="n", ports=ports, backends=backends)
-    everywhere = IngressMesh(interface="br-x", own=("10.0.0.2",))
-    assert plan_published_ports([whole], everywhere).fronts == {
+    everywhere = IngressMesh(interface="br-x", host_addresses=("10.0.0.2",))
+    assert plan_published_ports([whole], everywhere).frontends == {
         port_frontend("tcp", 8080): ("10.0.0.5 . 80", "10.0.0.6 . 80")
     }
-    here = IngressMesh(here=frozenset({"10.0.0.5"}), open=frozenset({"10.0.0.5"}))
-    assert plan_published_ports([whole], here).fronts == {port_frontend("tcp", 8080): ("10.0.0.5 . 80",)}
+    here = IngressMesh(local_tasks=frozenset({"10.0.0.5"}), no_snat_tasks=frozenset({"10.0.0.5"}))
+    assert plan_published_ports([whole], here).frontends == {port_frontend("tcp", 8080): ("10.0.0.5 . 80",)}
     assert cluster.vips_by_network([whole]) == {}
 
 
@@ -184,14 +184,16 @@ def test_ports_with_local_policy_or_proxy_protocol() -> None:
     backends = [Backend(task_id="a", address="10.0.0.6"), Backend(task_id="b", address="10.0.0.5", address6="fd00::5"),
                 Backend(task_id="c", address="10.0.0.7", ready=False)]  # fmt: skip
     whole = ServiceEndpoint(service_id="s", service_name="web", network_id="n", ports=ports, backends=backends)
-    mesh = IngressMesh(interface="br-x", own=("10.0.0.2",), here=frozenset({"10.0.0.5", "fd00::5", "10.0.0.7"}))
+    mesh = IngressMesh(
+        interface="br-x", host_addresses=("10.0.0.2",), local_tasks=frozenset({"10.0.0.5", "fd00::5", "10.0.0.7"})
+    )
     found = plan_published_ports([whole], mesh)
-    assert found.fronts == {port_frontend("tcp", 8080): ("10.0.0.5 . 80", "fd00::5 . 80")}
+    assert found.frontends == {port_frontend("tcp", 8080): ("10.0.0.5 . 80", "fd00::5 . 80")}
     assert found.relays == {
         8081: RelayedPort("v2", [("10.0.0.5", 81), ("10.0.0.6", 81), ("fd00::5", 81)]),
         8082: RelayedPort("v1", [("10.0.0.5", 82), ("fd00::5", 82)]),
     }
     assert found.health == {8090: HealthPortStatus("s", "web", 1), 8092: HealthPortStatus("s", "web", 1)}
-    elsewhere = plan_published_ports([whole], IngressMesh(interface="br-x", own=("10.0.0.2",)))
-    assert elsewhere.fronts == {port_frontend("tcp", 8080): ()}
+    elsewhere = plan_published_ports([whole], IngressMesh(interface="br-x", host_addresses=("10.0.0.2",)))
+    assert elsewhere.frontends == {port_frontend("tcp", 8080): ()}
     assert elsewhere.health[8090].tasks == 0

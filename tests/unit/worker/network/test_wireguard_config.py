@@ -125,7 +125,7 @@ def test_netlink_messages_round_trip_and_split_when_large() -> None:
     }
     parts = genetlink.set_device_messages(30, "wg0", WireGuardChanges(set=many))
     assert len(parts) == 5
-    assert parse_messages(parts).remotes == many
+    assert parse_messages(parts).peers == many
 
 
 def test_netlink_removal_sets_the_remove_flag() -> None:
@@ -149,7 +149,7 @@ def test_peer_split_across_netlink_messages_is_merged() -> None:
     )
     second = Message(30, head + nested(8, nested(0, attribute(1, bytes([1] * 32)), allowed)))
     assert parse_messages([first, second]) == WireGuardConfig(b"", 51820, {A: WireGuardPeer(allowed=tunnel_address(A))})
-    assert whole.remotes[A] == REMOTES[A]
+    assert whole.peers[A] == REMOTES[A]
 
 
 def test_tunnel_mtu_subtracts_wireguard_overhead() -> None:

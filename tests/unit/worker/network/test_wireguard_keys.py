@@ -24,7 +24,7 @@ def key_generator() -> Callable[[], bytes]:
 
 
 def make_keyring(**fields: object) -> Keyring:
-    return replace(Keyring(node_id="n", current=keys.make_key_pair(bytes([200] * 32)), since=0.0), **fields)
+    return replace(Keyring(node_id="n", current=keys.make_key_pair(bytes([200] * 32)), activated_at=0.0), **fields)
 
 
 def test_public_key_and_address_are_derived_from_the_private_key() -> None:
@@ -59,20 +59,20 @@ def test_key_is_announced_acknowledged_activated_and_old_one_dropped() -> None:
     assert keys.next_due_time(told, 0) == late + ACTIVATION_DELAY
     assert keys.advance(told, late + ACTIVATION_DELAY - 0.1, 0, make) == told
     used = keys.advance(told, late + ACTIVATION_DELAY, 0, make)
-    assert (used.current, used.next, used.since) == (announced.next, None, late + ACTIVATION_DELAY)
+    assert (used.current, used.next, used.activated_at) == (announced.next, None, late + ACTIVATION_DELAY)
     assert first.current.private not in (used.current.private, None)
     assert keys.own_addresses(used) == [
         keys.tunnel_address(used.current.public),
         keys.tunnel_address(first.current.public),
     ]
-    assert keys.next_due_time(used, 0) == used.since + OLD_ADDRESS_LIFETIME
-    alone = keys.advance(used, used.since + OLD_ADDRESS_LIFETIME, 0, make)
+    assert keys.next_due_time(used, 0) == used.activated_at + OLD_ADDRESS_LIFETIME
+    alone = keys.advance(used, used.activated_at + OLD_ADDRESS_LIFETIME, 0, make)
     assert keys.own_addresses(alone) == [keys.tunnel_address(used.current.public)]
-    assert keys.next_due_time(alone, 0) == used.since + KEY_LIFETIME
+    assert keys.next_due_time(alone, 0) == used.activated_at + KEY_LIFETIME
 
 
 def test_simultaneous_rotations_are_staggered_by_rank() -> None:
-    told = make_keyring(next=keys.make_key_pair(bytes(32)), told_at=100.0)
+    told = make_keyring(next=keys.make_key_pair(bytes(32)), announced_at=100.0)
     moments = [keys.next_due_time(told, rank) for rank in range(3)]
     assert moments == [
         100 + ACTIVATION_DELAY,
@@ -93,7 +93,7 @@ def test_new_session_restarts_the_grace_period() -> None:
 def test_rotation_request_is_applied_once() -> None:
     make = key_generator()
     first = keys.rotate(make_keyring(), 4, make)
-    assert (first.next, first.asked) == (None, 4), "what was asked before this node was there is no news"
+    assert (first.next, first.rotation_count) == (None, 4), "what was asked before this node was there is no news"
     asked = keys.rotate(first, 5, make)
     assert asked.next is not None
     assert keys.rotate(asked, 5, make) == asked

@@ -57,7 +57,7 @@ def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
     assert config_fingerprint(plan(sticky)) != config_fingerprint(plan(sticky, servers={})), "but not with cookies"
     others = [
         plan(SHOP, settings=page),
-        plan(SHOP, plain=2),
+        plan(SHOP, http_sockets=2),
         plan(SHOP, sources=("10.0.0.3",)),
         plan(compressed),
         plan(sticky),
@@ -66,7 +66,7 @@ def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
 
 
 def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
-    quiet, told = (render_files(plan(SHOP, logged=logged), {})["haproxy.cfg"].decode() for logged in (False, True))
+    quiet, told = (render_files(plan(SHOP, access_log=logged), {})["haproxy.cfg"].decode() for logged in (False, True))
     more = [line.strip() for line in told.splitlines() if line not in quiet.splitlines()]
     assert more == [
         'log "fd@${LOG}" len 4000 format raw local0',
@@ -76,7 +76,7 @@ def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
         "http-request set-var(txn.told_host) 'var(txn.host),bytes(0,255),base64'",
         "http-request set-var(txn.told_path) 'path,field(1,#),bytes(0,2000),base64'",
     ]
-    assert haproxy_config_errors(plan(SHOP, logged=True), {}, tmp_path) == ""
+    assert haproxy_config_errors(plan(SHOP, access_log=True), {}, tmp_path) == ""
 
 
 def test_config_error_is_attributed_to_the_route_with_raw_lines() -> None:
@@ -86,7 +86,7 @@ def test_config_error_is_attributed_to_the_route_with_raw_lines() -> None:
     line = config.decode().splitlines().index("  no such thing") + 1
     for refusal in (f"config : parsing [haproxy.cfg:{line}] : unknown keyword", "config : backend 'raw' : no such"):
         bare, at = drop_rejected_raw_lines(both, config, refusal)
-        assert (at, [site.address.raw for site in bare.sites]) == ("raw.example.com/x", [[], []])
+        assert (at, [site.route.raw for site in bare.sites]) == ("raw.example.com/x", [[], []])
     assert drop_rejected_raw_lines(both, config, "config : parsing [haproxy.cfg:3] : unknown") == (both, "")
 
 

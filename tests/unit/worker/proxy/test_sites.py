@@ -32,7 +32,7 @@ def test_shared_route_is_split_by_weight_regardless_of_task_count() -> None:
         endpoint("s2", WebRoute(host="a.test", port=80, weight=90)),
     ]
     (site,) = build_sites(given)
-    assert [pool.service for pool in site.pools] == ["s2", "s1"]
+    assert [pool.service_id for pool in site.pools] == ["s2", "s1"]
     found = compute_task_weights((site,), given)
     assert sum(found["a.test", "s2"].values()) == 256
     assert sum(found["a.test", "s1"].values()) == 5 * 6
@@ -40,7 +40,7 @@ def test_shared_route_is_split_by_weight_regardless_of_task_count() -> None:
 
 def test_route_without_a_weight_goes_to_a_single_service() -> None:
     given = [endpoint("s1", WebRoute(host="a.test", weight=1)), endpoint("s2", WebRoute(host="a.test"))]
-    assert [pool.service for site in build_sites(given) for pool in site.pools] == ["s2"]
+    assert [pool.service_id for site in build_sites(given) for pool in site.pools] == ["s2"]
 
 
 def test_routes_with_different_paths_get_distinct_site_names() -> None:

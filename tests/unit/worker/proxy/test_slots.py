@@ -18,7 +18,7 @@ def tasks(*places: str) -> TaskWeights:
 
 def test_tasks_keep_their_slots_and_new_ones_get_the_longest_free() -> None:
     first = assign_slots(tasks("a:1", "b:1"), {})
-    assert {name: server.place for (_, name), server in first.items()} == {
+    assert {name: server.target for (_, name), server in first.items()} == {
         "s1.0": "a:1",
         "s1.1": "b:1",
         "s1.2": "",
@@ -50,7 +50,7 @@ def test_each_task_has_exactly_one_slot_after_any_changes(turns: list[dict[str, 
     servers = {}
     for wanted in turns:
         before, servers = servers, assign_slots({(SITE, "s1"): wanted}, servers)
-        assert {server.place: server.weight for server in servers.values() if server.place} == wanted
+        assert {server.target: server.weight for server in servers.values() if server.target} == wanted
         assert len(servers) >= max(MIN_SLOTS, len(wanted))
-        same = {key for key, server in before.items() if server.place in wanted and server.place}
-        assert len(servers) < len(before) or all(servers[key].place == before[key].place for key in same)
+        same = {key for key, server in before.items() if server.target in wanted and server.target}
+        assert len(servers) < len(before) or all(servers[key].target == before[key].target for key in same)

@@ -9,7 +9,7 @@ from worker.runtime.spool import Spool, SpoolOverflow
 
 
 async def test_order_is_kept_through_memory_and_file(tmp_path: Path) -> None:
-    spool = Spool(tmp_path, memory=100)
+    spool = Spool(tmp_path, max_memory=100)
     pieces = [(1 + number % 2, b"%03d" % number * 5) for number in range(200)]
     got = []
     for number, piece in enumerate(pieces):
@@ -25,7 +25,7 @@ async def test_order_is_kept_through_memory_and_file(tmp_path: Path) -> None:
 
 
 async def test_spill_file_is_reused_after_it_is_drained(tmp_path: Path) -> None:
-    spool = Spool(tmp_path, memory=10, limit=1000)
+    spool = Spool(tmp_path, max_memory=10, max_backlog=1000)
     for _ in range(50):
         for _ in range(10):
             spool.put(1, b"x" * 10)
@@ -34,7 +34,7 @@ async def test_spill_file_is_reused_after_it_is_drained(tmp_path: Path) -> None:
 
 
 async def test_put_raises_overflow_past_the_limit(tmp_path: Path) -> None:
-    spool = Spool(tmp_path, memory=10, limit=1000)
+    spool = Spool(tmp_path, max_memory=10, max_backlog=1000)
     spool.put(1, b"x" * 500)
     with pytest.raises(SpoolOverflow):
         spool.put(1, b"x" * 501)

@@ -35,7 +35,7 @@ def test_user_spec_resolves_to_uid_groups_and_home(rootfs: Path, user: str, iden
 
 
 def test_supplementary_groups_are_added_without_duplicates(rootfs: Path) -> None:
-    assert resolve_user(rootfs, "web", ["logs", "1000", "50"]).additional == [34, 50, 1000]
+    assert resolve_user(rootfs, "web", ["logs", "1000", "50"]).additional_gids == [34, 50, 1000]
 
 
 @pytest.mark.parametrize(

@@ -102,7 +102,7 @@ def test_backoff_allows_five_attempts_in_the_first_hour() -> None:
         assert isinstance(change, Put)
         assert isinstance(change.object, WebCertificate)
         one = change.object
-        tries.append(one.next_try)
+        tries.append(one.retry_at)
     assert sum(at - EPOCH < timedelta(hours=1) for at in tries) == 5
     assert tries[-1] - tries[-2] == desired.MAX_RETRY_DELAY
 
@@ -114,8 +114,8 @@ def test_hostnames_that_fail_validation_are_split_off() -> None:
     )
     assert isinstance(good, WebCertificate)
     assert isinstance(bad, WebCertificate)
-    assert (good.spec.names, good.next_try, good.trouble) == (["a.example"], EPOCH, "")
-    assert (bad.spec.names, bad.failures, bad.trouble) == (["b.example"], 1, "b.example: no such name")
+    assert (good.spec.names, good.retry_at, good.error) == (["a.example"], EPOCH, "")
+    assert (bad.spec.names, bad.failures, bad.error) == (["b.example"], 1, "b.example: no such name")
     assert good.id != bad.id
 
 
@@ -129,7 +129,7 @@ async def test_orders_respect_weekly_rate_limit_per_domain(store: StateStore) ->
     new = certificate("new.example.com")
     assert desired.next_order_time(store.view(), new) == EPOCH
     await store.commit([Put(known[0])])
-    assert desired.next_order_time(store.view(), new) == known[-1].since + desired.WEEK
+    assert desired.next_order_time(store.view(), new) == known[-1].not_before + desired.WEEK
     assert desired.next_order_time(store.view(), certificate("new.example.org")) == EPOCH
 
 

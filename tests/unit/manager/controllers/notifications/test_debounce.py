@@ -16,8 +16,8 @@ from manager.controllers.notifications.debounce import (
 )
 
 DEBOUNCE_SECONDS = 60
-WEB = Alert(topic="services", about="shop_web", stack="shop", level=WARNING, text="web is down")
-NODE = Alert(topic="nodes", about="m2", level=ERROR, text="m2 is down")
+WEB = Alert(topic="services", subject="shop_web", stack="shop", level=WARNING, text="web is down")
+NODE = Alert(topic="nodes", subject="m2", level=ERROR, text="m2 is down")
 
 
 class DebounceHarness:
@@ -36,7 +36,7 @@ class DebounceHarness:
         there = {fault.key: fault for fault in faults}
         at = EPOCH + timedelta(seconds=self.now)
         known = debounce_alerts(self.receiver, there, self.sight, lambda _: self.ends, at, self.now)
-        self.receiver = replace(self.receiver, faults=known)
+        self.receiver = replace(self.receiver, alerts=known)
         return pending_alerts(self.receiver)
 
     def say(self) -> None:
@@ -54,9 +54,9 @@ def test_alert_and_resolution_are_sent_after_the_debounce_delay() -> None:
     assert not world.look(passed=DEBOUNCE_SECONDS - 1), "it may come back"
     assert not world.look(WEB)
     assert not world.look(passed=DEBOUNCE_SECONDS - 1)
-    assert [fault.end for fault in world.look().values()] == ["over"]
+    assert [fault.resolution for fault in world.look().values()] == ["over"]
     world.say()
-    assert world.receiver.faults == {}
+    assert world.receiver.alerts == {}
     assert not world.look(WEB), "another one has to last, too"
     assert world.look(WEB, passed=DEBOUNCE_SECONDS)
 
@@ -107,15 +107,17 @@ def test_alert_resolved_during_a_receiver_outage_is_still_delivered() -> None:
     assert world.receiver.failing_since == EPOCH + timedelta(hours=1)
     world.look(passed=DEBOUNCE_SECONDS)
     world.receiver = mark_delivered(world.receiver, said)
-    assert world.receiver.trouble == ""
-    assert [fault.told for fault in pending_alerts(world.receiver).values()] == [True], "only its end is left to say"
+    assert world.receiver.error == ""
+    assert [fault.notified for fault in pending_alerts(world.receiver).values()] == [True], (
+        "only its end is left to say"
+    )
     world.say()
-    assert world.receiver.faults == {}
+    assert world.receiver.alerts == {}
 
 
 def test_alert_is_resent_when_its_severity_rises() -> None:
     world = DebounceHarness(after=0)
-    full = Alert(topic="disk", about="m1", level=WARNING)
+    full = Alert(topic="disk", subject="m1", level=WARNING)
     assert world.look(full)
     world.say()
     assert world.look(replace(full, level=ERROR))
@@ -126,5 +128,5 @@ def test_alert_is_resent_when_its_severity_rises() -> None:
 def test_alerts_are_filtered_by_stack_and_topic_and_capped() -> None:
     assert [*DebounceHarness(after=0, stacks=["shop"]).look(WEB, NODE)] == [WEB.key]
     assert [*DebounceHarness(after=0, topics=["nodes"]).look(WEB, NODE)] == [NODE.key]
-    many = [replace(WEB, about=str(number)) for number in range(2 * MAX_ALERTS_PER_RECEIVER)]
+    many = [replace(WEB, subject=str(number)) for number in range(2 * MAX_ALERTS_PER_RECEIVER)]
     assert len(DebounceHarness(after=0).look(*many)) == MAX_ALERTS_PER_RECEIVER

@@ -61,10 +61,10 @@ async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) ->
 
 
 async def test_receivers_are_rejected_while_a_manager_is_outdated(server: Manager, api: Api) -> None:
-    older = NodeDescription(hostname="m1", engine=EngineDescription(engine_version="28"), task_fields=["users"])
+    older = NodeDescription(hostname="m1", engine=EngineDescription(engine_version="28"), features=["users"])
     await server.put(replace(server.node(MANAGER_ID), description=older))
     refused = "manager m1 is of an earlier release, which knows no receivers of messages: upgrade it first"
     assert await api.refused("POST", PATH, HOOK) == (409, refused)
     assert RECEIVERS in SUPPORTED_FEATURES
-    await server.put(replace(server.node(MANAGER_ID), description=replace(older, task_fields=SUPPORTED_FEATURES)))
+    await server.put(replace(server.node(MANAGER_ID), description=replace(older, features=SUPPORTED_FEATURES)))
     await api.post(PATH, HOOK)

@@ -23,7 +23,7 @@ INJECTION_TEXT = "it <!channel> ended\r\nBcc: all@example.com\x1b[31m ``` @every
 
 
 def _message(*texts: str, end: str = "") -> Notification:
-    said = {text: Alert(topic="services", about=text, text=text, next="`shoal ps`", end=end) for text in texts}
+    said = {text: Alert(topic="services", subject=text, text=text, next="`shoal ps`", resolution=end) for text in texts}
     return build_notification("r", said, "c", "m1", AT)
 
 

@@ -39,7 +39,7 @@ class FakeDispatcher:
     async def check_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
         if node_id != "n1":
             return wire.NetworkReport(id="")
-        return wire.NetworkReport(id="", findings=self.findings, ended=1.0)
+        return wire.NetworkReport(id="", findings=self.findings, finished_at=1.0)
 
 
 class FakeSender:
@@ -90,14 +90,14 @@ async def test_notification_is_retried_and_not_repeated_by_a_new_leader() -> Non
             return found
 
         async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):
-            await eventually(lambda: receiver().trouble == "no answer")
+            await eventually(lambda: receiver().error == "no answer")
             post.away = False
             now[0] += MIN_RETRY_DELAY
-            await eventually(lambda: receiver().trouble == "")
+            await eventually(lambda: receiver().error == "")
         assert [message.title for message in post.sent] == ["Shoal: node n2: this node is down"]
         async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):  # a new leader
             await server.put(changed(server.node("n2"), status=NodeStatus(state="ready")))
-            await eventually(lambda: not receiver().faults)
+            await eventually(lambda: not receiver().alerts)
         assert [message.title for message in post.sent[1:]] == ["Shoal: node n2: it is back"]
 
 

@@ -6,7 +6,7 @@ from common.errors import InvalidArgument, Unsupported
 from common.model.shared import Ulimit
 from worker.builder.buildkit.attributes import parse_frontend_attrs
 from worker.builder.buildkit.exports import check_cache_exports, parse_exporters
-from worker.builder.buildkit.messages import Typed
+from worker.builder.buildkit.messages import TypedAttrs
 
 
 def test_typical_attributes_yield_default_options() -> None:
@@ -44,7 +44,7 @@ def test_all_supported_attributes_are_parsed() -> None:
             "cgroup-parent": "p",
             "cache-imports": '[{"Type":"registry","Attrs":{"ref":"app:1"}}]',
         },
-        [Typed(type="registry", attrs={"ref": "app:1"}), Typed(type="registry", attrs={"ref": "app:2"})],
+        [TypedAttrs(type="registry", attrs={"ref": "app:1"}), TypedAttrs(type="registry", attrs={"ref": "app:2"})],
     ).request
     assert (request.target, request.args, request.labels) == ("web", {"A:B": "1=2"}, {"x": "y"})
     assert (request.pull, request.no_cache, request.platform, request.network) == (True, True, "linux/arm64", "none")
@@ -100,23 +100,23 @@ def test_invalid_or_unsupported_attributes_are_rejected(attrs: dict[str, str], s
 
 def test_moby_and_tar_exporters_are_parsed() -> None:
     """Attributes meant for the exporters of other engines are ignored."""
-    found = parse_exporters([Typed(type="moby", attrs={"name": "a,b:1", "load": "true"}), Typed(type="tar")])
+    found = parse_exporters([TypedAttrs(type="moby", attrs={"name": "a,b:1", "load": "true"}), TypedAttrs(type="tar")])
     assert [(one.kind, one.tags) for one in found] == [("moby", ("a", "b:1")), ("tar", ())]
 
 
 @pytest.mark.parametrize(
     "wanted",
     [
-        Typed(type="oci"),
-        Typed(type="docker", attrs={"name": "a"}),
+        TypedAttrs(type="oci"),
+        TypedAttrs(type="docker", attrs={"name": "a"}),
     ],
 )
-def test_unsupported_exporters_are_rejected(wanted: Typed) -> None:
+def test_unsupported_exporters_are_rejected(wanted: TypedAttrs) -> None:
     with pytest.raises(Unsupported):
         parse_exporters([wanted])
 
 
 def test_only_inline_cache_export_is_supported() -> None:
-    check_cache_exports([Typed(type="inline")])
+    check_cache_exports([TypedAttrs(type="inline")])
     with pytest.raises(Unsupported, match="'gha'"):
-        check_cache_exports([Typed(type="gha")])
+        check_cache_exports([TypedAttrs(type="gha")])

@@ -32,7 +32,7 @@ class ContextMirror:
         counted: list[int] = []
         async with grpc_client(client.serve) as caller:
             fetching = sync_directory(
-                caller, "context", self.files.parent, self._helpers, advance=counted.append, **how
+                caller, "context", self.files.parent, self._helpers, on_bytes=counted.append, **how
             )
             try:
                 context = await asyncio.wait_for(fetching, 60)
@@ -40,7 +40,7 @@ class ContextMirror:
                 refused = error
             else:
                 self.fetched, self.identity = sum(counted), context.identity
-                return context.folder
+                return context.directory
         raise refused
 
 

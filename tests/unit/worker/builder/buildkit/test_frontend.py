@@ -21,14 +21,14 @@ from worker.builder.base import (
     BuildClient,
     BuildContext,
     BuildFailed,
+    BuildPlanned,
     BuildRequest,
     BuildStep,
-    Done,
-    Failed,
-    Log,
-    Planned,
     ProgressCallback,
-    Started,
+    StepCompleted,
+    StepFailed,
+    StepOutput,
+    StepStarted,
 )
 from worker.builder.buildkit.frontend import BuildKitFrontend
 from worker.builder.buildkit.grpc import A, CallFailed, GrpcClient
@@ -54,13 +54,13 @@ from worker.builder.buildkit.messages import (
     StatFileResponse,
     StatusRequest,
     StatusResponse,
-    Typed,
+    TypedAttrs,
 )
 from worker.builder.buildkit.protobuf import Message, encode
 from worker.builder.file_workers import HelperPool, WarmHelper
 
 _IMAGE = "sha256:" + "c" * 64
-_IMAGE_EXPORTERS = (Typed(type="moby", attrs={"name": "app"}),)
+_IMAGE_EXPORTERS = (TypedAttrs(type="moby", attrs={"name": "app"}),)
 _CONTROL, _BRIDGE = "/moby.buildkit.v1.Control/", "/moby.buildkit.v1.frontend.LLBBridge/"
 
 
@@ -98,18 +98,18 @@ class _FakeBuilder:
         assert context is not None
         assert client is not None
         self.request = request
-        folder = context.folder
+        folder = context.directory
         self.files = {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
         self.secret = await client.get_secret("token")
         self.user = (await client.get_credentials("docker.io")).username
         step = BuildStep(id="sha256:1", text="RUN it", number=1, total=1, stage_number=1, stage_total=1, line=2)
-        progress(Planned((step,)))
-        progress(Started(step, datetime.now(UTC)))
-        progress(Log(step, 1, b"hello\n"))
+        progress(BuildPlanned((step,)))
+        progress(StepStarted(step, datetime.now(UTC)))
+        progress(StepOutput(step, 1, b"hello\n"))
         if "false" in request.dockerfile:
-            progress(Failed(step, datetime.now(UTC), "it failed", 3))
+            progress(StepFailed(step, datetime.now(UTC), "it failed", 3))
             raise BuildFailed("it failed", 3)
-        progress(Done(step, datetime.now(UTC)))
+        progress(StepCompleted(step, datetime.now(UTC)))
         return _IMAGE
 
 
@@ -149,7 +149,9 @@ class _FakeBuildx:
             wire.close()
         await self._group.__aexit__(*error)
 
-    async def build(self, attrs: dict[str, str], exporters: tuple[Typed, ...] = _IMAGE_EXPORTERS) -> dict[str, str]:
+    async def build(
+        self, attrs: dict[str, str], exporters: tuple[TypedAttrs, ...] = _IMAGE_EXPORTERS
+    ) -> dict[str, str]:
         """Run a build and return the exporter response. Raises CallFailed if its Solve call fails."""
         solving = asyncio.ensure_future(
             self.caller.call(f"{_CONTROL}Solve", SolveRequest(ref="b", session="s", exporters=exporters), SolveResponse)
@@ -211,7 +213,7 @@ async def test_build_passes_client_inputs_to_builder_and_streams_progress(builde
     assert (builder.secret, builder.user) == (b"geheim", "me")
     assert request.contexts["base"] == "alpine"
     assert isinstance(request.contexts["other"], BuildContext)
-    assert (request.contexts["other"].folder / "o").read_bytes() == b"O"
+    assert (request.contexts["other"].directory / "o").read_bytes() == b"O"
     assert "a" in builder.files
     excluded = [asked.get("exclude-patterns") for asked in files.asked if asked["dir-name"] == "context"]
     assert excluded == [None, "b"]

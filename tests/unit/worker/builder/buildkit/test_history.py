@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from common.errors import NotFound, Unsupported
-from worker.builder.base import BuildStep, Cached, Done, Log, Planned, Started
+from worker.builder.base import BuildPlanned, BuildStep, StepCached, StepCompleted, StepOutput, StepStarted
 from worker.builder.buildkit.history import HistoryService
 from worker.builder.buildkit.history_messages import (
     COMPLETE,
@@ -37,12 +37,12 @@ async def build(jobs: BuildJobs, ref: str, *, fails: bool = False) -> None:
     async with jobs.start_job(SolveRequest(ref=ref), TRACEPARENT) as job:
         job.attrs = {"filename": "Dockerfile"}
         steps = [BuildStep(id=f"sha256:{n}", text=f"RUN {n}", stage_total=2, stage_number=n) for n in (1, 2)]
-        job.progress(Planned(tuple(steps)))
+        job.progress(BuildPlanned(tuple(steps)))
         for step in steps[: 1 if fails else 2]:
-            job.progress(Started(step, datetime.now(UTC)))
-            job.progress(Log(step, 1, b"said\n"))
-            job.progress(Done(step, datetime.now(UTC)))
-        job.progress(Cached(steps[0]))
+            job.progress(StepStarted(step, datetime.now(UTC)))
+            job.progress(StepOutput(step, 1, b"said\n"))
+            job.progress(StepCompleted(step, datetime.now(UTC)))
+        job.progress(StepCached(steps[0]))
         if fails:
             raise Unsupported("not this")
 

@@ -6,7 +6,7 @@ import pytest
 
 from common.errors import Conflict, NotFound, Unsupported
 from worker.builder.buildkit.jobs import BuildJobs
-from worker.builder.buildkit.messages import SolveRequest, Typed
+from worker.builder.buildkit.messages import SolveRequest, TypedAttrs
 
 
 async def test_progress_of_finished_build_remains_available() -> None:
@@ -36,7 +36,7 @@ async def test_progress_stream_of_rejected_build_ends() -> None:
     before = asyncio.create_task(jobs.wait_for_job("no"))
     await asyncio.sleep(0)
     with pytest.raises(Unsupported, match="'oci'"):
-        async with jobs.start_job(SolveRequest(ref="no", exporters=(Typed(type="oci"),))):
+        async with jobs.start_job(SolveRequest(ref="no", exporters=(TypedAttrs(type="oci"),))):
             pass
     for job in (await before, await jobs.wait_for_job("no")):
         assert [response async for response in job.progress.follow()] == []

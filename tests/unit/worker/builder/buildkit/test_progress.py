@@ -2,7 +2,18 @@
 
 from datetime import UTC, datetime
 
-from worker.builder.base import BuildEvent, BuildStep, Cached, Done, Failed, Log, Planned, Started, Transfer, Warned
+from worker.builder.base import (
+    BuildEvent,
+    BuildPlanned,
+    BuildStep,
+    BuildWarning,
+    StepCached,
+    StepCompleted,
+    StepFailed,
+    StepOutput,
+    StepStarted,
+    TransferProgress,
+)
 from worker.builder.buildkit.messages import StatusResponse
 from worker.builder.buildkit.progress import StatusBuffer
 
@@ -24,12 +35,12 @@ async def _status_responses(*events: BuildEvent) -> list[StatusResponse]:
 
 async def test_steps_are_reported_as_vertices() -> None:
     (told,) = await _status_responses(
-        Planned((_FROM_STEP, _RUN_STEP)),
-        Started(_FROM_STEP, _NOW),
-        Cached(_FROM_STEP),
-        Done(_FROM_STEP, _NOW),
-        Started(_RUN_STEP, _NOW),
-        Failed(_RUN_STEP, _NOW, "no", 1),
+        BuildPlanned((_FROM_STEP, _RUN_STEP)),
+        StepStarted(_FROM_STEP, _NOW),
+        StepCached(_FROM_STEP),
+        StepCompleted(_FROM_STEP, _NOW),
+        StepStarted(_RUN_STEP, _NOW),
+        StepFailed(_RUN_STEP, _NOW, "no", 1),
     )
     one, two = told.vertexes
     assert (one.name, one.cached, one.started, one.completed, one.error) == ("[base 1/2] FROM x", True, _NOW, _NOW, "")
@@ -38,7 +49,9 @@ async def test_steps_are_reported_as_vertices() -> None:
 
 async def test_transfers_complete_with_their_step() -> None:
     (told,) = await _status_responses(
-        Started(_FROM_STEP, _NOW), Transfer(_FROM_STEP, "abc", "Downloading", 3, 9), Done(_FROM_STEP, _NOW)
+        StepStarted(_FROM_STEP, _NOW),
+        TransferProgress(_FROM_STEP, "abc", "Downloading", 3, 9),
+        StepCompleted(_FROM_STEP, _NOW),
     )
     (part,) = told.statuses
     assert (part.id, part.vertex, part.current, part.total, part.completed) == (
@@ -52,13 +65,13 @@ async def test_transfers_complete_with_their_step() -> None:
 
 async def test_output_is_complete_and_in_order() -> None:
     pieces = [b"%07d\n" % n for n in range(20_000)]
-    told = await _status_responses(*(Log(_RUN_STEP, 1, piece) for piece in pieces))
+    told = await _status_responses(*(StepOutput(_RUN_STEP, 1, piece) for piece in pieces))
     assert b"".join(log.msg for one in told for log in one.logs) == b"".join(pieces)
 
 
 async def test_long_output_is_clipped_to_head_and_tail() -> None:
-    pieces = [Log(_RUN_STEP, 1, b"%07d\n" % n * 1000) for n in range(5000)]
-    told = await _status_responses(*pieces, Failed(_RUN_STEP, _NOW, "it failed", 1))
+    pieces = [StepOutput(_RUN_STEP, 1, b"%07d\n" % n * 1000) for n in range(5000)]
+    told = await _status_responses(*pieces, StepFailed(_RUN_STEP, _NOW, "it failed", 1))
     output = b"".join(log.msg for one in told for log in one.logs)
     assert len(output) < 3 << 20
     assert output.startswith(b"0000000\n")
@@ -67,7 +80,7 @@ async def test_long_output_is_clipped_to_head_and_tail() -> None:
 
 
 async def test_warnings_point_into_the_dockerfile() -> None:
-    (told,) = await _status_responses(Started(_FROM_STEP, _NOW), Warned("odd", 2))
+    (told,) = await _status_responses(StepStarted(_FROM_STEP, _NOW), BuildWarning("odd", 2))
     (warning,) = told.warnings
     assert (warning.short, warning.ranges[0].start.line, warning.vertex) == (b"odd", 2, "sha256:1")
     assert warning.info is not None

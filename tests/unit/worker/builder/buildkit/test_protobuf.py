@@ -15,7 +15,7 @@ from worker.builder.buildkit.messages import (
     Result,
     SolveRequest,
     StatusResponse,
-    Typed,
+    TypedAttrs,
     Vertex,
     VertexLog,
 )
@@ -81,4 +81,4 @@ def test_arbitrary_bytes_are_decoded_or_rejected(data: bytes) -> None:
 )
 def test_malformed_message_is_rejected(data: bytes) -> None:
     with pytest.raises(InvalidArgument, match="Typed"):
-        decode(data, Typed)
+        decode(data, TypedAttrs)

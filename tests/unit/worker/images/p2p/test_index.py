@@ -40,8 +40,8 @@ def validate(index: BlobIndex) -> None:
         chain = list(_chain(blob.last))
         assert {receiver.node: receiver for receiver in chain} == blob.receivers
         assert len(chain) == len(blob.receivers)
-        assert {receiver.number: receiver for receiver in chain} == blob.numbers
-        numbers = [receiver.number for receiver in chain]
+        assert {receiver.position: receiver for receiver in chain} == blob.by_position
+        numbers = [receiver.position for receiver in chain]
         assert numbers == sorted(numbers, reverse=True)
         children = [receiver.parent for receiver in chain if receiver.parent]
         assert blob.children == {parent: children.count(parent) for parent in children}
@@ -52,9 +52,9 @@ def validate(index: BlobIndex) -> None:
 
 def _chain(receiver: object) -> Iterator[object]:
     while receiver is not None:
-        assert receiver.before is None or receiver.before.after is receiver  # type: ignore[attr-defined]
+        assert receiver.previous is None or receiver.previous.next is receiver  # type: ignore[attr-defined]
         yield receiver
-        receiver = receiver.before  # type: ignore[attr-defined]
+        receiver = receiver.previous  # type: ignore[attr-defined]
 
 
 def _ancestors(parents: dict[str, str], node: str) -> list[str]:

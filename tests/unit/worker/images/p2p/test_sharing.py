@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node, NodeDescription, NodeStatus
-from common.protocol.wire import BlobSourceRequest, Holds
+from common.protocol.wire import BlobInventory, BlobSourceRequest
 from manager.dispatcher.p2p import tracker
 from manager.dispatcher.p2p.tracker import INDEX_WARMUP_PERIOD, LEADER_WAIT_TIMEOUT, BlobTracker
 from manager.dispatcher.remote.managers import NoManagers
@@ -61,7 +61,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SharingHarness
 
 
 def _node(name: str) -> Node:
-    described = NodeDescription(peers=f"{name}:7946")
+    described = NodeDescription(peer_address=f"{name}:7946")
     return replace(new_manager_node(name), status=NodeStatus(state="ready"), description=described)
 
 
@@ -69,7 +69,7 @@ async def test_new_leader_waits_for_holder_reports(world: SharingHarness) -> Non
     asked = await world.ask()
     assert not asked.done()
     assert world.recounts == 1
-    world.sharing.handle_report("holder", Holds(public=[DIGEST]))
+    world.sharing.handle_report("holder", BlobInventory(public=[DIGEST]))
     assert await asked == "holder"
 
 
@@ -86,7 +86,7 @@ async def test_request_waits_for_a_new_leader(world: SharingHarness, before: str
     asked = await world.ask()
     assert not asked.done()
     world.others.leads = ""
-    world.sharing.handle_report("holder", Holds(public=[DIGEST]))
+    world.sharing.handle_report("holder", BlobInventory(public=[DIGEST]))
     assert await asked == "holder"
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from common.errors import Conflict, Unavailable
-from common.model import BackupPlan, Target, VolumeHome, VolumeHomeSpec
+from common.model import BackupSchedule, Target, VolumePlacement, VolumePlacementSpec
 from tests.harness.virtual_time import VirtualTimeLoop, run
 from worker.storage.backups.operations import BackupOperations, BackupSnapshot
 from worker.storage.backups.retention import MAX_LOCK_RETRIES
@@ -71,9 +71,9 @@ class FakeRepository:
         self.tidied += 1
 
 
-def make_placement(name: str, node: str = "n1", *, hours: int = 6, **fields: Any) -> VolumeHome:
-    plan = BackupPlan(to="offsite", every=hours * 3600 * 10**9, keep={"daily": 7})
-    return VolumeHome(id=name, spec=VolumeHomeSpec(name=name, backup=plan), node_id=node, **fields)
+def make_placement(name: str, node: str = "n1", *, hours: int = 6, **fields: Any) -> VolumePlacement:
+    plan = BackupSchedule(to="offsite", every=hours * 3600 * 10**9, keep={"daily": 7})
+    return VolumePlacement(id=name, spec=VolumePlacementSpec(name=name, backup=plan), primary=node, **fields)
 
 
 def run_scenario(
@@ -118,7 +118,7 @@ def test_backups_stay_on_schedule_across_daemon_restarts(tmp_path: Path) -> None
                 make_placement("other", "n2"),
                 make_placement("gone"),
                 make_placement("cache", closed=True),
-                make_placement("old", number=2),
+                make_placement("old", epoch=2),
             )
         }
         start().set_desired(homes, OFFSITE)
@@ -143,12 +143,12 @@ def test_failing_backup_backs_off_and_reports_the_error(tmp_path: Path) -> None:
         plans = start()
         plans.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(5)
-        saved = plans.active_plans()["data"].saved
-        assert (saved.failures in range(8, 12), saved.trouble, saved.began) == (True, "the line is cut", 0.0)
+        saved = plans.active_plans()["data"].status
+        assert (saved.failures in range(8, 12), saved.error, saved.last_success_at) == (True, "the line is cut", 0.0)
         repository.broken = False
         await hours(1.1)
-        saved = plans.active_plans()["data"].saved
-        assert (saved.failures, saved.trouble, saved.size, len(repository.saved)) == (0, "", 7, 1)
+        saved = plans.active_plans()["data"].status
+        assert (saved.failures, saved.error, saved.size, len(repository.saved)) == (0, "", 7, 1)
 
     run_scenario(tmp_path, scenario)
 
@@ -189,10 +189,10 @@ def test_missing_target_or_missing_key_is_reported(tmp_path: Path) -> None:
         plans = start()
         plans.set_desired({"data": make_placement("data")}, {})
         await hours(0.1)
-        assert "no target is named 'offsite'" in plans.active_plans()["data"].saved.trouble
+        assert "no target is named 'offsite'" in plans.active_plans()["data"].status.error
         plans.set_desired({"data": make_placement("data")}, {"offsite": Target(name="offsite", repository="/mnt/b")})
         await hours(1)
-        assert "shoal volume target add" in plans.active_plans()["data"].saved.trouble
+        assert "shoal volume target add" in plans.active_plans()["data"].status.error
 
     run_scenario(tmp_path, scenario)
 

@@ -27,7 +27,7 @@ def snapshot(node: str, hour: int, cluster: str = "", created: int | None = None
 def select(snapshots: Sequence[BackupSnapshot], node: str = "", at: str = "") -> str:
     """Return the ID of the snapshot that node `b` of the cluster `new` selects."""
     return select_snapshot(
-        snapshots, "data", own=["b", "cluster-new"], node=node, latest=parse_datetime(at) if at else None
+        snapshots, "data", own_origins=["b", "cluster-new"], node=node, latest=parse_datetime(at) if at else None
     ).id
 
 

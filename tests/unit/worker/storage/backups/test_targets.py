@@ -16,9 +16,9 @@ from worker.storage.backups.targets import TargetStore
 
 def test_named_target_inherits_key_of_known_repository(tmp_path: Path) -> None:
     targets = TargetStore(tmp_path / "backups")
-    targets.save(Target(name="/mnt/b", repository="/mnt/b", key="k", begun=True))
+    targets.save(Target(name="/mnt/b", repository="/mnt/b", key="k", initialized=True))
     targets.add(Target(name="disk", repository="/mnt/b", environment={"A": "b"}))
-    kept = Target(name="disk", repository="/mnt/b", environment={"A": "b"}, key="k", begun=True)
+    kept = Target(name="disk", repository="/mnt/b", environment={"A": "b"}, key="k", initialized=True)
     assert targets.list() == [kept]
     assert targets.find("disk") == targets.find("/mnt/b") == kept
     assert (tmp_path / "backups/targets.json").stat().st_mode & 0o777 == 0o600
@@ -46,9 +46,9 @@ def test_secrets_of_cluster_targets_are_not_written_to_disk(tmp_path: Path) -> N
     offsite = Target(name="offsite", repository="rest:http://me:hush@nas/", environment={"A": "hush"}, key="hush")
     targets.assigned = {"offsite": offsite}
     found = targets.find("offsite")
-    assert (found.key, found.shared, found.begun) == ("hush", True, False)
-    targets.save(replace(found, begun=True))
-    assert targets.find("offsite").begun
+    assert (found.key, found.shared, found.initialized) == ("hush", True, False)
+    targets.save(replace(found, initialized=True))
+    assert targets.find("offsite").initialized
     assert all(b"hush" not in file.read_bytes() for file in (tmp_path / "backups").iterdir())
     targets.assigned = {}
     with pytest.raises(NotFound):
@@ -67,20 +67,20 @@ def snapshot(node: str, hour: int, *tags: str) -> BackupSnapshot:
 def test_restore_selects_newest_matching_snapshot(own: str, node: str, hour: int | None, id: str) -> None:
     found = [snapshot("a", 1), snapshot("b", 2), snapshot("a", 3), snapshot("b", 4)]
     latest = None if hour is None else datetime(2026, 5, 1, hour, tzinfo=UTC)
-    assert select_snapshot(found, "data", own=[own, "cluster-1"], node=node, latest=latest).id == id
+    assert select_snapshot(found, "data", own_origins=[own, "cluster-1"], node=node, latest=latest).id == id
 
 
 def test_scheduled_backups_from_different_primaries_form_one_series() -> None:
     found = [snapshot("a", 1), snapshot("a", 2, "cluster-1"), snapshot("b", 3, "cluster-1"), snapshot("c", 4)]
-    assert select_snapshot(found, "data", own=["a", "cluster-1"], node="", latest=None).id == "b3"
-    assert select_snapshot(found[1:3], "data", own=["new", "cluster-2"], node="", latest=None).id == "b3"
+    assert select_snapshot(found, "data", own_origins=["a", "cluster-1"], node="", latest=None).id == "b3"
+    assert select_snapshot(found[1:3], "data", own_origins=["new", "cluster-2"], node="", latest=None).id == "b3"
 
 
 def test_restore_fails_if_node_is_ambiguous_or_no_snapshot_is_old_enough() -> None:
     with pytest.raises(Conflict, match="--node: a, b"):
-        select_snapshot([snapshot("a", 1), snapshot("b", 2)], "data", own=["c"], node="", latest=None)
+        select_snapshot([snapshot("a", 1), snapshot("b", 2)], "data", own_origins=["c"], node="", latest=None)
     with pytest.raises(NotFound, match="the first is of 2026-05-01T01:00:00Z"):
-        select_snapshot([snapshot("a", 1)], "data", own=["a"], node="", latest=datetime(2026, 4, 1, tzinfo=UTC))
+        select_snapshot([snapshot("a", 1)], "data", own_origins=["a"], node="", latest=datetime(2026, 4, 1, tzinfo=UTC))
 
 
 @pytest.mark.parametrize(

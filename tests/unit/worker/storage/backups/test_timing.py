@@ -6,7 +6,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.model import BackupPlan
+from common.model import BackupSchedule
 from tests.unit.worker.storage.backups.test_targets import snapshot
 from worker.storage.backups.retention import elect_pruner
 from worker.storage.backups.scheduler import ActivePlan
@@ -22,30 +22,31 @@ from worker.storage.backups.timing import (
 )
 
 HOUR = 3600.0
-PLAN = BackupPlan(to="offsite", every=6 * 3600 * 10**9)
+PLAN = BackupSchedule(to="offsite", every=6 * 3600 * 10**9)
 NOW = 1_800_000_000.0
 
 
 @given(st.floats(0, 30 * DEFAULT_INTERVAL), st.text(max_size=20), st.integers(60, 3 * 86400))
 def test_due_times_follow_a_fixed_period(after: float, name: str, every: int) -> None:
-    plan = BackupPlan(to="offsite", every=every * 10**9)
+    plan = BackupSchedule(to="offsite", every=every * 10**9)
     began = NOW + after
-    next = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, began=began))
+    next = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, last_success_at=began))
     assert every / 2 - 1 <= next - began <= every * 3 / 2 + 1
-    late = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, began=next + 0.01))
+    late = next_backup_time(plan, name, BackupStatus(target="offsite", since=0.0, last_success_at=next + 0.01))
     assert abs(late - next - every) < 1
 
 
 def test_first_backup_is_immediate_and_later_ones_are_staggered() -> None:
     assert next_backup_time(PLAN, "data", BackupStatus(target="offsite", since=NOW)) == NOW
     times = {
-        next_backup_time(PLAN, f"data{n}", BackupStatus(target="offsite", since=0.0, began=NOW)) for n in range(50)
+        next_backup_time(PLAN, f"data{n}", BackupStatus(target="offsite", since=0.0, last_success_at=NOW))
+        for n in range(50)
     }
     assert len(times) > 40
 
 
 def test_retries_back_off_exponentially() -> None:
-    failed = [BackupStatus(target="offsite", since=0.0, tried=NOW, failures=count) for count in (1, 2, 3, 20)]
+    failed = [BackupStatus(target="offsite", since=0.0, last_attempt_at=NOW, failures=count) for count in (1, 2, 3, 20)]
     assert [next_backup_time(PLAN, "data", one) - NOW for one in failed] == [
         MIN_RETRY_DELAY,
         2 * MIN_RETRY_DELAY,
@@ -55,10 +56,10 @@ def test_retries_back_off_exponentially() -> None:
 
 
 def test_backup_is_overdue_after_two_periods() -> None:
-    saved = BackupStatus(target="offsite", since=0.0, began=NOW)
+    saved = BackupStatus(target="offsite", since=0.0, last_success_at=NOW)
     assert [is_overdue(PLAN, saved, NOW + hours * HOUR) for hours in (6, 11, 13)] == [False, False, True]
     assert is_overdue(PLAN, BackupStatus(target="offsite", since=NOW), NOW + 13 * HOUR)
-    assert backup_interval(BackupPlan(to="offsite")) == DEFAULT_INTERVAL
+    assert backup_interval(BackupSchedule(to="offsite")) == DEFAULT_INTERVAL
 
 
 def test_doctor_reports_overdue_and_failing_backups() -> None:

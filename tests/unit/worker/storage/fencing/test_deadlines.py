@@ -3,14 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
-from common.model import SECOND, VolumeHome, VolumeHomeSpec
+from common.model import SECOND, VolumePlacement, VolumePlacementSpec
 from worker.storage.fencing.deadlines import LeaseClock, lease_duration, select_leased_volumes, stop_signal_delay
 
 
 def make_volume_placement(
     name: str = "data", node_id: str = "a", copies: tuple[str, ...] = ("b",), after: int = 60
-) -> VolumeHome:
-    return VolumeHome(id=name, spec=VolumeHomeSpec(name=name, after=after * SECOND), node_id=node_id, copies=[*copies])
+) -> VolumePlacement:
+    return VolumePlacement(
+        id=name, spec=VolumePlacementSpec(name=name, failover_after=after * SECOND), primary=node_id, replicas=[*copies]
+    )
 
 
 def test_only_local_primaries_with_replicas_need_a_lease() -> None:
@@ -47,4 +49,4 @@ def test_lease_starts_at_last_acked_heartbeat_or_peer_grant() -> None:
 def test_peer_grant_is_valid_only_for_its_epoch() -> None:
     known = LeaseClock(100.0)
     known.record_promises(make_volume_placement(), 130.0)
-    assert known.lease_start([replace(make_volume_placement(), number=3)]) == 100
+    assert known.lease_start([replace(make_volume_placement(), epoch=3)]) == 100

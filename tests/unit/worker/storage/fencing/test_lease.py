@@ -55,7 +55,7 @@ class LeaseHarness:
     def told(self) -> dict[str, tuple[float, float, float]]:
         """Return the deadline file as container → (lease start, seconds until stop signal, seconds until kill)."""
         return {
-            Path(term.group).name: (since, term.stop, term.end)
+            Path(term.cgroup).name: (since, term.stop_after, term.kill_after)
             for since, term in deadline_file.read_deadlines(self.folder)
         }
 

@@ -6,19 +6,19 @@ import pytest
 from msgspec.structs import replace
 
 from common.errors import Conflict
-from common.model import VolumeHome
+from common.model import VolumePlacement
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from worker.storage.fencing import peer_lease_server
 from worker.storage.fencing.peer_lease_server import PeerLeaseServer, PromiseRequest
 
-LEASE_REQUEST = PromiseRequest(to="b", name="data", number=1, seconds=60)
+LEASE_REQUEST = PromiseRequest(to="b", name="data", epoch=1, seconds=60)
 
 
 class PeerLeaseHarness:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.now = 5000.0
-        self.homes: dict[str, VolumeHome] = {"data": make_volume_placement()}
+        self.homes: dict[str, VolumePlacement] = {"data": make_volume_placement()}
         self.hears = False
         self.start()
 
@@ -67,9 +67,9 @@ def test_grant_is_denied_if_manager_is_reachable_or_primary_is_stale(world: Peer
         world.promises.grant_promise("a", LEASE_REQUEST)
     world.hears = False
     for known in (
-        replace(make_volume_placement(), number=2, node_id="c"),
-        replace(make_volume_placement(), number=2),
-        replace(make_volume_placement(), node_id="c"),
+        replace(make_volume_placement(), epoch=2, primary="c"),
+        replace(make_volume_placement(), epoch=2),
+        replace(make_volume_placement(), primary="c"),
     ):
         world.homes["data"] = known
         with pytest.raises(Conflict, match="node a is not the home of volume data"):
@@ -83,5 +83,5 @@ def test_grant_is_denied_if_manager_is_reachable_or_primary_is_stale(world: Peer
 
 
 def test_request_with_newer_epoch_is_granted(world: PeerLeaseHarness) -> None:
-    world.promises.grant_promise("c", replace(LEASE_REQUEST, number=2))
+    world.promises.grant_promise("c", replace(LEASE_REQUEST, epoch=2))
     assert world.promises.time_remaining("data") == 60

@@ -26,12 +26,12 @@ class WatchdogHarness:
     def __init__(self) -> None:
         self.alive = {"/cgroup/c", "/cgroup/d"}
         self.done: list[str] = []
-        self.guard = FencingWatchdog(lambda term: self.done.append(f"stop {term.group[-1]}"), self.end)
+        self.guard = FencingWatchdog(lambda term: self.done.append(f"stop {term.cgroup[-1]}"), self.end)
 
     def end(self, term: FencingDeadline) -> bool:
-        self.done.append(f"end {term.group[-1]}")
-        there = term.group in self.alive
-        self.alive.discard(term.group)
+        self.done.append(f"end {term.cgroup[-1]}")
+        there = term.cgroup in self.alive
+        self.alive.discard(term.cgroup)
         return there
 
 

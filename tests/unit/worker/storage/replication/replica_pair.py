@@ -57,7 +57,9 @@ class ReplicaPair:
                 self.was = describe_tree(self.source)
                 self.meanwhile()
             look = VolumeScanner(source, known, others, spool)
-            seen = look.run(new, HASH_KEY, sync=top if isinstance(source, LiveTree) else None, timeless=self.timeless)
+            seen = look.run(
+                new, HASH_KEY, sync_fd=top if isinstance(source, LiveTree) else None, ignore_timestamps=self.timeless
+            )
             look.close()
             return seen
         finally:

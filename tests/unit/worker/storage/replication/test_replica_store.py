@@ -13,7 +13,7 @@ from worker.storage.replication import replica_store, steps
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaStore, SyncCommit
 
 OLD, NEW = (
-    ReplicaMetadata(id=id, number=1, taken=datetime(2026, 1, day, tzinfo=UTC)) for id, day in (("old", 1), ("new", 2))
+    ReplicaMetadata(id=id, epoch=1, taken_at=datetime(2026, 1, day, tzinfo=UTC)) for id, day in (("old", 1), ("new", 2))
 )
 
 
@@ -27,7 +27,7 @@ async def send_snapshot(copies: ReplicaStore, passes: list[list[Path]], kept: Re
     for number, part in enumerate(parts, 1):
         await copies.add_segment("data", kept.id, number, part.stat().st_size, stream_file(part))
     ends = [sum(map(len, passes[: end + 1])) for end in range(len(passes))]
-    await copies.commit("data", kept.id, SyncCommit(kept=kept, passes=ends))
+    await copies.commit("data", kept.id, SyncCommit(metadata=kept, passes=ends))
 
 
 class SimulatedCrash(Exception):
@@ -122,7 +122,7 @@ async def test_initial_replica_is_valid_only_after_commit(pair: ReplicaPair, tmp
     await copies.add_segment("data", "old", 1, part.stat().st_size, stream_file(part))
     assert (copies.get("data"), [*copies.get_all()]) == (None, ["data"])
     assert (copies.data_dir("data") / "file").read_bytes() == b"old"
-    await copies.commit("data", "old", SyncCommit(kept=OLD, passes=[1]))
+    await copies.commit("data", "old", SyncCommit(metadata=OLD, passes=[1]))
     assert copies.get("data") == OLD
     await copies.delete("data")
     assert (copies.get_all(), [*(tmp_path / "copies").iterdir()]) == ({}, [])
@@ -143,7 +143,7 @@ async def test_run_cannot_continue_after_replica_is_dropped(pair: ReplicaPair, t
             with pytest.raises(Conflict, match="begins anew"):
                 await shelf_.add_segment("data", "new", number, part.stat().st_size, stream_file(part))
         with pytest.raises(Conflict, match="begins anew"):
-            await shelf_.commit("data", "new", SyncCommit(kept=NEW, passes=[]))
+            await shelf_.commit("data", "new", SyncCommit(metadata=NEW, passes=[]))
 
 
 async def test_corrupt_run_does_not_block_the_next_run_from_the_primary(pair: ReplicaPair, tmp_path: Path) -> None:

@@ -6,13 +6,13 @@ from typing import Any
 import pytest
 
 from common.errors import Unavailable
-from common.model import ContainerSpec, Task, TaskSpec, VolumeHomeSpec
+from common.model import ContainerSpec, Task, TaskSpec, VolumePlacementSpec
 from common.model.shared import Mount, VolumeOptions
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import TASK_LABEL
 from worker.storage.replication import quiesce
 
-SPEC = VolumeHomeSpec(name="data-1", before=["dump"], behind=["clean"])
+SPEC = VolumePlacementSpec(name="data-1", pre_copy=["dump"], post_copy=["clean"])
 
 
 class FakeNode:
