@@ -16,7 +16,7 @@ from common.errors import InvalidArgument
 from tests.unit.common.compose.specification import KEYS_BY_SECTION
 
 MANUAL = Path(__file__).parents[4] / "docs/reference/compose.md"
-KEPT, NO_DIFFERENCE, LEFT_OUT, REFUSED = "kept", "no difference", "left out", "refused"
+KEPT, NO_DIFFERENCE, LEFT_OUT, REFUSED = "Supported", "No effect", "Ignored", "Rejected"
 CASES = [(place, key) for place, (_, keys) in KEYS_BY_SECTION.items() for key in keys]
 # key → key it replaces
 REPLACED_KEYS = {
@@ -79,7 +79,7 @@ def sample_project(place: str, key: str = "") -> dict[str, Any]:
 def outcome(folder: Path, given: dict[str, Any]) -> tuple[Any, TranslatedProject]:
     """Return (comparable specs and file contents, full translation). Raises the same errors as a deployment."""
     (folder / "compose.yaml").write_text(json.dumps(given))
-    compose, _ = apply_profiles(load_compose([str(folder / "compose.yaml")], {"HELD": "x"}, as_project=True), "")
+    compose, _ = apply_profiles(load_compose([str(folder / "compose.yaml")], {"HELD": "x"}, compose_mode=True), "")
     found = translate_project("shop", normalize_project(compose))
     return (found.services, found.networks, found.secrets, found.configs, read_contents(compose)), found
 
@@ -93,8 +93,8 @@ def classify_key(folder: Path, place: str, key: str) -> tuple[str, str]:
         made, found = outcome(folder, sample_project(place, key))
     except InvalidArgument as error:
         return REFUSED, error.message.partition(", line 1: ")[2]
-    if found.faults:
-        return REFUSED, found.faults[0].message
+    if found.errors:
+        return REFUSED, found.errors[0].message
     if notes := [note for note in found.notes if f".{key}" in note]:
         return LEFT_OUT, notes[0]
     return NO_DIFFERENCE if made == outcome(folder, sample_project(place))[0] else KEPT, ""
@@ -122,15 +122,16 @@ def test_key_is_handled_as_documented(place: str, key: str, tmp_path: Path) -> N
     promised = read_manual_table()[section_as_documented(place), key]
     assert promised.startswith(found), said
     if said:
-        assert said.partition(": ")[2].removeprefix("cannot be kept: ") in promised
+        assert said.partition(": ")[2].removeprefix("not supported: ") in promised
 
 
 def test_manual_lists_exactly_the_known_keys() -> None:
     own = {("services.NAME.ports.[]", key) for key in ("health_port", "policy", "proxy_protocol")}
-    own |= {("services.NAME.deploy.update_config", key) for key in ("canary", "then")}
-    own |= {("services.NAME.x-shoal", key) for key in ("on_change", "on_unhealthy", "one_by_one", "schedule", "web")}
+    own |= {("services.NAME.deploy.update_config", key) for key in ("canary", "promote_after")}
+    own |= {("services.NAME.x-shoal", key) for key in ("on_change", "on_unhealthy", "ordered_start", "schedule", "web")}
     own |= {("services.NAME.deploy", "autoscale")}
     own |= {
-        ("volumes.NAME.x-shoal", key) for key in ("after", "backup", "before", "behind", "copies", "empty", "pause")
+        ("volumes.NAME.x-shoal", key)
+        for key in ("backup", "copies", "empty", "failover_after", "pause", "post_copy", "pre_copy")
     }
     assert read_manual_table().keys() == {(section_as_documented(place), key) for place, key in CASES} | own
