@@ -66,7 +66,7 @@ _CREDENTIAL_OPTIONS = option_group(
 def create(
     session: Session, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...], **credential: Any
 ) -> None:
-    """The context file contains the user's private key: transfer it securely, then delete it. See docs/security.md for the roles."""
+    """The context file contains the user's private key: transfer it securely, then delete it. See docs/guides/users.md for the roles."""
     if not role:
         raise CliError("--role is required: must be admin, deploy, view or metrics")
     request = {"Name": name, "Role": role, "Stacks": [*stacks], **({"Web": [*web]} if web else {})}

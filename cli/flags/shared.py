@@ -11,9 +11,7 @@ if TYPE_CHECKING:
 
     from cli.flags.grammar import Decorator
 
-_FORMAT_HELP = (
-    "Format the output with a Go template: 'json', 'table {{.A}}\\t{{.B}}' or '{{.A}}' (see docs/command-line.md)"
-)
+_FORMAT_HELP = "Format the output with a Go template: 'json', 'table {{.A}}\\t{{.B}}' or '{{.A}}' (see docs/reference/command-line.md)"
 
 
 def _set_json_format(ctx: grammar.Context, _: grammar.Parameter, enabled: bool) -> None:

@@ -35,7 +35,7 @@ Check = Callable[[ClusterState], Iterable[Finding]]
 
 def check_leader(state: ClusterState) -> Iterator[Finding]:
     if not state.has_leader:
-        hint = "start the managers that are down; if they are permanently lost, see docs/cluster.md on recovering from quorum loss"
+        hint = "start the managers that are down; if they are permanently lost, see docs/guides/cluster.md on recovering from quorum loss"
         yield Finding(level=ERROR, topic="quorum", text=NO_LEADER_MESSAGE, next=hint)
 
 
@@ -84,7 +84,7 @@ def check_versions(state: ClusterState) -> Iterator[Finding]:
         summary = "; ".join(
             f"{version} on {_format_node_names(group)}" for version, group in sorted(by_version.items())
         )
-        hint = "upgrade the older nodes: see docs/upgrade.md"
+        hint = "upgrade the older nodes: see docs/guides/upgrade.md"
         yield Finding(
             level=WARNING, topic="versions", text=f"nodes run different versions of Shoal: {summary}", next=hint
         )
@@ -100,7 +100,7 @@ def check_releases(state: ClusterState) -> Iterator[Finding]:
             and node.status.state == "ready"
         ):
             text = f"the manager on this node keeps exiting because its older release does not support {unreadable}"
-            hint = "upgrade the node or remove these objects: see docs/upgrade.md on downgrading"
+            hint = "upgrade the node or remove these objects: see docs/guides/upgrade.md on downgrading"
             yield Finding(level=ERROR, topic="versions", text=text, next=hint, node=node_name(node))
 
 

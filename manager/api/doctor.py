@@ -123,7 +123,7 @@ def findings_from_report(report: wire.NetworkReport, sent_at: float, received_at
         yield from clock_skew_findings(report.finished_at - received_at, sent_at - report.started_at)
     else:
         text = "only the network was checked, because this node runs an older version of Shoal"
-        yield Finding(level=UNKNOWN, topic="versions", text=text, next="upgrade the node: see docs/upgrade.md")
+        yield Finding(level=UNKNOWN, topic="versions", text=text, next="upgrade the node: see docs/guides/upgrade.md")
 
 
 class NetworkDoctorApi(Endpoints):

@@ -1,4 +1,4 @@
-# Prometheus alerting rules for Shoal. See docs/monitoring.md for how to load them.
+# Prometheus alerting rules for Shoal. See docs/guides/monitoring.md for how to load them.
 # Each cluster is a Prometheus job whose name starts with "shoal". Cluster-wide metrics are read from the leader.
 groups:
   - name: shoal-cluster

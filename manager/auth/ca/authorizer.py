@@ -45,7 +45,7 @@ PEER_KEY: web.RequestKey[Peer] = web.RequestKey("peer", Peer)
 
 
 def path_audience(path: str) -> str:
-    """Return which callers may use the path, in the terms of docs/security.md."""
+    """Return which callers may use the path, in the terms of docs/reference/security.md."""
     return "anybody" if path in PUBLIC_PATHS else "nodes" if path in NODE_PATHS else "managers"
 
 
