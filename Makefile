@@ -16,7 +16,7 @@ CONSTRAINTS := PIP_CONSTRAINT=packaging/constraints.txt
 QUICK_SUITES := smoke lint simulation unit
 SEPARATE_SUITES := alerts ansible dashboard distributions node vms wheel
 
-.PHONY: setup update-constraints demo dashboard lab lab-vms lint unit compiled
+.PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
 .PHONY: test-release test-alerts test-ansible test-databases test-debian test-node test-vms
 # The targets share .venv, apt and the processors.
@@ -28,8 +28,12 @@ setup:
 update-constraints: setup
 	packaging/update-constraints
 
+# Fails a site over in a three-node cluster. Runs the single-node demo instead if this machine cannot host the lab.
 demo: setup
-	@examples/demo
+	@examples/demo/run
+
+demo-single: setup
+	@examples/demo/single
 
 # Builds the page that `shoal dashboard` serves. Nothing else in Shoal needs Node.js.
 dashboard:

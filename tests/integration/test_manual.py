@@ -21,6 +21,7 @@ CODE_BLOCK = re.compile(r"^```(\w+)(?: (\w+))?\n(.*?)^```$", re.MULTILINE | re.D
 SKIPPED_COMMANDS = (
     "apt ",  # changes the machine
     "pipx",  # needs a package index; tests/distributions installs the wheel
+    "make demo",  # test_demo.py runs it
     "make test",  # would run this test recursively
     "rm -r /var/lib/shoal",  # the host's disk is mounted there
 )
@@ -103,10 +104,7 @@ def test_readme_commands_run(hosts: ClusterLab) -> None:
     reader, said = ManualPage("README.md", Path("/tmp/reader")), ""
     commands = [text for language, _, text in reader.blocks if language != "yaml"]
     for text in commands:
-        if "make " in text:
-            subprocess.run(["bash", "-ec", text], cwd=REPO, check=True, timeout=300)
-        else:
-            said += hosts.managers[0].run(*reader.script(text))
+        said += hosts.managers[0].run(*reader.script(text))
     assert "Shoal runs" in said or "no systemd" in said
     assert "\nhello\n" in said
 
