@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import sys
 
+from common.notation.renamed import REGISTRY_COMMANDS
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from cli.flags.grammar import Command
@@ -201,7 +203,7 @@ CLUSTER = {
 
 _REG = "cli.commands.registry"
 REGISTRY = {
-    "accounts": CommandEntry(f"{_REG}.accounts:accounts", "List the cluster's registry credentials"),
+    "credentials": CommandEntry(f"{_REG}.accounts:accounts", "List the cluster's registry credentials"),
     "df": CommandEntry(f"{_REG}.space:df", "Show the registry's disk usage on each node"),
     "gc": CommandEntry(f"{_REG}.space:gc", "Remove unreferenced blobs"),
     "login": CommandEntry(
@@ -268,7 +270,7 @@ WEB = {
 
 
 def _with_aliases(table: dict[str, CommandEntry], **names: str) -> dict[str, CommandEntry]:
-    """Return the table with Docker's hidden aliases added, such as list="ls"."""
+    """Return the table with hidden aliases added, such as list="ls"."""
     return table | {name: table[target].in_section("") for name, target in names.items()}
 
 
@@ -315,7 +317,7 @@ ROOT = {
         _with_aliases(NOTIFY, list="ls", remove="rm"), "Manage notifications about failures and recoveries", SWARM
     ),
     "registry": CommandEntry(
-        _with_aliases(REGISTRY, list="ls", remove="rm"),
+        _with_aliases(REGISTRY, list="ls", remove="rm", **REGISTRY_COMMANDS.current_by_old),
         "Manage the built-in registry and credentials for external registries",
         SWARM,
     ),

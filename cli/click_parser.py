@@ -128,10 +128,21 @@ def _complete_argument(ctx: click.Context, param: click.Parameter, incomplete: s
 
 def _to_click_type(kind: Any) -> Any:
     if isinstance(kind, Choice):
-        return click.Choice(kind.choices)
+        return _ClickChoice(kind)
     if isinstance(kind, FloatRange):
         return click.FloatRange(kind.low, kind.high)
     return kind if isinstance(kind, type) else _ClickValueType(kind)
+
+
+class _ClickChoice(click.Choice[str]):
+    """Adapts a Choice to click. Old spellings are accepted but not listed."""
+
+    def __init__(self, choice: Choice) -> None:
+        super().__init__(choice.choices)
+        self._old_spellings = choice.renames.current_by_old
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return value if value in self._old_spellings else super().convert(value, param, ctx)
 
 
 class _ClickValueType(click.ParamType):  # type: ignore[type-arg]

@@ -14,10 +14,11 @@ from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
 from cli.show.retry_status import format_retry_status
 from cli.show.units import format_timestamp_age
+from common.notation.renamed import NOTIFICATION_TOPICS
 
 _RECEIVERS_PATH = "shoal/v1/cluster/receivers"
 _RECEIVER_TYPES = ("webhook", "slack", "ntfy", "mail")
-_TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backups", "updates", "accounts")
+_TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backups", "updates", "credentials")
 
 
 @command(
@@ -37,7 +38,7 @@ _TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backup
     "--only",
     "topics",
     multiple=True,
-    type=grammar.Choice(_TOPICS),
+    type=grammar.Choice(_TOPICS, NOTIFICATION_TOPICS),
     help="Only notify about this topic; repeatable (default: all topics)",
 )
 @grammar.option("--stack", "stacks", multiple=True, help="Only notify about this stack's services; repeatable")
@@ -68,11 +69,13 @@ def add(
         raise grammar.UsageError(
             "cannot read both the address and the password from STDIN: pass a file to --password-file"
         )
+    with grammar.as_usage_error():
+        NOTIFICATION_TOPICS.check_unambiguous(topics)
     request = {
         "Name": name,
         "Address": read_input_text(address, "the address") if address == "-" else address,
         "Form": form or "",
-        "Topics": [*topics],
+        "Topics": [*map(NOTIFICATION_TOPICS.old, topics)],
         "Stacks": [*stacks],
         "From": sender,
         "To": [*to],
@@ -103,7 +106,10 @@ COLUMNS: Columns = {
 def ls(session: Session, form: str, quiet: bool) -> None:
     """ALERTS is the number of currently active alerts."""
     visible = ["Name", "Form", "Server", "Topics", "Stacks", "Faults", "Status"]
-    print_list(session.client.get(f"/{_RECEIVERS_PATH}"), COLUMNS, visible, form=form, quiet="Name" if quiet else "")
+    receivers = session.client.get(f"/{_RECEIVERS_PATH}")
+    for receiver in () if form else receivers:  # scripts that use --format keep getting the API's names
+        receiver["Spec"]["Topics"] = [*map(NOTIFICATION_TOPICS.current, receiver["Spec"]["Topics"])]
+    print_list(receivers, COLUMNS, visible, form=form, quiet="Name" if quiet else "")
 
 
 @command(usage="NAME [NAME...]")

@@ -77,9 +77,9 @@ def renew(session: Session, name: str) -> None:
 @grammar.option("--email", help="Contact email for the ACME account")
 @grammar.option("--profile", help="ACME certificate profile (e.g. shortlived)")
 @grammar.option(
-    "--account", "binding", metavar="ID", help="External account binding (EAB) key ID, if the CA requires one"
+    "--eab-key-id", "binding", metavar="ID", help="External account binding (EAB) key ID, if the CA requires one"
 )
-@grammar.option("--account-key-file", "key", metavar="FILE", help="Read the EAB key from a file, or - for STDIN")
+@grammar.option("--eab-key-file", "key", metavar="FILE", help="Read the EAB key from a file, or - for STDIN")
 @grammar.option(
     "--dns",
     metavar="PROVIDER|PATH",

@@ -1,6 +1,7 @@
 """Supports Docker's boolean flags with a value, such as --detach=false and -i=true.
 
-Flags in click take no value, so these arguments are extracted before click parses the rest.
+Flags in click take no value, so these arguments are extracted before click parses the rest. The same pass replaces the old
+spellings of renamed flags, which neither parser declares.
 """
 
 from __future__ import annotations
@@ -8,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import click
+
+from common.notation.renamed import flag_renames
 
 _BOOLEAN_VALUES = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 
@@ -19,18 +22,26 @@ def extract_bool_flags(
     options = {name: p for p in params if isinstance(p, click.Option) for name in (*p.opts, *p.secondary_opts)}
     rest: list[str] = []
     flags: dict[str, bool] = {}
+    renames, typed_names = flag_renames(options), list[str]()
     remaining = list(args)
     while remaining:
         arg = remaining.pop(0)
-        option = options.get(arg.partition("=")[0])
         if arg == "--" or not (arg.startswith("-") or interspersed):
-            return [*rest, arg, *remaining], flags
+            rest += [arg, *remaining]
+            break
+        name, equals, value = arg.partition("=")
+        typed_names.append(name)
+        arg, option = f"{renames.current(name)}{equals}{value}", options.get(renames.current(name))
         if option is not None and option.is_flag and "=" in arg:
             flags[option.name or ""] = _parse_bool_value(arg, option)
             continue
         rest.append(arg)
         if remaining and _consumes_next_arg(arg, option, options):
             rest.append(remaining.pop(0))
+    try:
+        renames.check_unambiguous(typed_names)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
     return rest, flags
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 
 from cli.escape import escape_multiline
+from common.notation.renamed import NO_RENAMES, Renames
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -60,13 +61,13 @@ class Parameter:
 
 
 class Choice:
-    """Accepts one of a fixed set of strings."""
+    """Accepts one of a fixed set of strings, or an old spelling from `renames`, which is returned as typed."""
 
-    def __init__(self, choices: Iterable[str]) -> None:
-        self.choices = tuple(choices)
+    def __init__(self, choices: Iterable[str], renames: Renames = NO_RENAMES) -> None:
+        self.choices, self.renames = tuple(choices), renames
 
     def read(self, text: str) -> str:
-        if text not in self.choices:
+        if self.renames.current(text) not in self.choices:
             raise ValueError(f"{text!r} is not one of {', '.join(self.choices)}")
         return text
 

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from cli.catalog import ROOT, CommandEntry, load_command
 from cli.flags.grammar import Command
+from common.notation.renamed import REGISTRY_COMMANDS, flag_renames
 from common.text.suggest import closest_match
 
 _PROGRAM_NAMES = ("compose", "docker", "docker-compose", "shoal")  # typed before the command out of habit
@@ -35,7 +36,7 @@ def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: 
         matches = matches or _matching_commands(name)
     if 0 < len(matches) <= _MAX_SUGGESTIONS:
         return f"unknown command: {path} {args[0]}. Did you mean {' or '.join(f'`{match}`' for match in matches)}?"
-    closest = closest_match(name, table)
+    closest = REGISTRY_COMMANDS.current(closest_match(name, table))
     return f"unknown command: {path} {name}" + (f". Did you mean {closest!r}?" if closest else "")
 
 
@@ -55,6 +56,7 @@ def closest_option(name: str, options: Collection[str]) -> str:
     if not name.startswith("--"):
         return ""
     synonyms = {word: other for word, other in _OPTION_SYNONYMS.items() if other in options}
+    synonyms |= flag_renames(options).current_by_old
     closest = closest_match(name, [*synonyms, *(option for option in options if option.startswith("--"))])
     return synonyms.get(closest, closest)
 

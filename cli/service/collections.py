@@ -17,6 +17,7 @@ from common.notation import service as parsers
 from common.notation.devices import parse_ulimit
 from common.notation.mounts import parse_mount
 from common.notation.pairs import parse_label, parse_pair
+from common.notation.renamed import MOUNT_LABELS, NO_RENAMES, SERVICE_LABELS, Renames
 from common.notation.web import parse_web_flag
 
 TYPE_CHECKING = False
@@ -92,6 +93,13 @@ def _resource_kind(item: dict[str, Any]) -> str:
     return str(next(iter(item.values()))["Kind"])
 
 
+def _parse_service_mount(text: str) -> list[Item]:
+    mount = parse_mount(text)
+    if labels := get_path(mount, "VolumeOptions.Labels"):
+        mount["VolumeOptions"]["Labels"] = MOUNT_LABELS.with_old_keys(labels)
+    return [mount]
+
+
 def _file_reference_option(flag: str, kind: str) -> ListOption:
     """Describe the --secret or --config option. cli/service/references.py fills in the IDs later."""
 
@@ -146,7 +154,7 @@ LIST_OPTIONS = (
     ListOption(
         "mount",
         f"{CONTAINER_SPEC}.Mounts",
-        lambda text: [parse_mount(text)],
+        _parse_service_mount,
         lambda item: str(item["Target"]),
         lambda item, text: item["Target"] == text,
         "Filesystem mount (e.g. type=volume,source=data,target=/data)",
@@ -204,21 +212,23 @@ class MapOption(NamedTuple):
     parse: Callable[[str], tuple[str, str]]
     help: str
     short: str = ""
+    renames: Renames = NO_RENAMES
 
     @property
     def name(self) -> str:
         return self.flag.replace("-", "_")
 
     def change(self, spec: dict[str, Any], added: Sequence[tuple[str, str]], removed: Sequence[str] = ()) -> None:
+        removed = [*map(self.renames.old, removed)]
         remaining = {k: v for k, v in (get_path(spec, self.path) or {}).items() if k not in removed}
         if added or removed:
             set_path(spec, self.path, None)
-            set_path(spec, self.path, {**remaining, **dict(added)})
+            set_path(spec, self.path, {**remaining, **self.renames.with_old_keys(dict(added))})
 
 
 MAP_OPTIONS = (
     MapOption("container-label", f"{CONTAINER_SPEC}.Labels", parse_label, "Container label, key=value"),
-    MapOption("label", "Labels", parse_label, "Label, key=value", "-l"),
+    MapOption("label", "Labels", parse_label, "Label, key=value", "-l", SERVICE_LABELS),
     MapOption("sysctl", f"{CONTAINER_SPEC}.Sysctls", parse_pair, "Kernel parameter in the container, name=value"),
 )
 

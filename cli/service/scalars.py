@@ -103,7 +103,9 @@ options: Decorator = option_group(
         "TaskTemplate.LogDriver.Options", "--log-opt", type=PAIR, shape=pairs_to_dict, help="Logging driver option"
     ),
     grammar.option("--max-concurrent", type=UINT, help="Number of job tasks to run concurrently"),
-    field_flag("OneByOne", "--one-by-one", help="Start replicas sequentially, each after the previous one is healthy"),
+    field_flag(
+        "OneByOne", "--ordered-start", help="Start replicas sequentially, each after the previous one is healthy"
+    ),
     field_option(
         "Schedule.Overlap",
         "--overlap",
@@ -170,12 +172,12 @@ options: Decorator = option_group(
         "Canary.Tasks",
         "--update-canary",
         type=UINT,
-        help="Number of canary tasks to update first; see --update-then (default 0: no canary)",
+        help="Number of canary tasks to update first; see --update-promote-after (default 0: no canary)",
     ),
     _rollout_options("update"),
     field_option(
         "Canary.Quiet",
-        "--update-then",
+        "--update-promote-after",
         type=APPROVE_OR_DURATION,
         help="When to update the remaining tasks: on approval, or after this long without a canary failure (default approve)",
     ),

@@ -28,6 +28,7 @@ from common.compose.values import (
 )
 from common.model.service import CONTINUE, REPLACE
 from common.notation.devices import parse_any_device
+from common.notation.renamed import SERVICE_KEYS
 from common.notation.signals import parse_catchable_signal
 
 Spec = dict[str, Any]
@@ -126,6 +127,7 @@ SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "pre_stop": ("PreStop", _hooks),
 }
 EXTENSION_KEY = "x-shoal"
+SERVICE_EXTENSION_KEYS = (*_EXTENSION_FIELDS, "ordered_start", "schedule", "web")
 KEYS = {*SIMPLE_FIELDS, "blkio_config", "devices", "external_links", "gpus", "links", "pull_refresh_after"}
 
 
@@ -135,11 +137,7 @@ def translate_extensions(service: Spec, where: str) -> Spec:
     fields = {
         **map_fields(service, SIMPLE_FIELDS, where),
         **map_fields(
-            check_keys(
-                service.get(EXTENSION_KEY),
-                (*_EXTENSION_FIELDS, "one_by_one", "schedule", "web"),
-                f"{where}.{EXTENSION_KEY}",
-            ),
+            check_keys(service.get(EXTENSION_KEY), SERVICE_EXTENSION_KEYS, f"{where}.{EXTENSION_KEY}", SERVICE_KEYS),
             _EXTENSION_FIELDS,
             f"{where}.{EXTENSION_KEY}",
         ),

@@ -7,6 +7,7 @@ from typing import Any
 
 from common.compose.errors import ComposeError
 from common.compose.scalars import format_scalar
+from common.notation.renamed import NO_RENAMES, Renames
 from common.text.suggest import closest_match
 
 _MAX_LISTED_KEYS = 10
@@ -19,7 +20,14 @@ _CORRECT_PARENTS: Mapping[str, str] = {  # keys that are often misplaced, and th
     **dict.fromkeys(("interval", "retries", "start_period", "test", "timeout"), "healthcheck"),
     **dict.fromkeys(("ipv4_address", "aliases"), "networks.NAME"),
 }
-_COMMON_ABBREVIATIONS = {"env": "environment", "envs": "environment", "cmd": "command", "cpu": "cpus", "mem": "memory"}
+_COMMON_ABBREVIATIONS = {
+    "env": "environment",
+    "envs": "environment",
+    "cmd": "command",
+    "cpu": "cpus",
+    "mem": "memory",
+    "copy": "copies",
+}
 
 
 def check_map(value: Any, where: str) -> dict[str, Any]:
@@ -38,12 +46,15 @@ def not_a_map_error(value: Any, where: str) -> ComposeError:
     return ComposeError(where, f"must be a mapping (indented 'key: value' lines), not {format_scalar(value)!r}")
 
 
-def check_keys(value: Any, allowed: Collection[str], where: str) -> dict[str, Any]:
-    """Return `value` as a map, treating null as empty. Raises ComposeError for an unknown key."""
+def check_keys(value: Any, allowed: Collection[str], where: str, renames: Renames = NO_RENAMES) -> dict[str, Any]:
+    """Return `value` as a map, treating null as empty. Raises ComposeError for an unknown key.
+
+    With `renames`, the error suggests the current name for a misspelled old one.
+    """
     entry = check_map(value, where)
     for key in entry:
         if key not in allowed and not key.startswith("x-"):
-            raise _unknown_key_error(key, allowed, where)
+            raise _unknown_key_error(key, allowed, where, renames)
     return entry
 
 
@@ -52,9 +63,9 @@ def with_x_aliases(entry: Mapping[str, Any], keys: Iterable[str]) -> dict[str, A
     return {**entry, **{key: entry[f"x-{key}"] for key in keys if f"x-{key}" in entry}}
 
 
-def _unknown_key_error(key: str, allowed: Collection[str], where: str) -> ComposeError:
+def _unknown_key_error(key: str, allowed: Collection[str], where: str, renames: Renames) -> ComposeError:
     closest = _COMMON_ABBREVIATIONS.get(key, "")
-    closest = closest if closest in allowed else closest_match(key, allowed)
+    closest = closest if closest in allowed else renames.current(closest_match(key, renames.with_old_names(allowed)))
     if parent := _correct_parent(key, allowed):
         hint = f": move it under {parent}"
     elif closest:

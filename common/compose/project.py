@@ -10,6 +10,7 @@ from common.compose import objects
 from common.compose.errors import ComposeError, collect_errors
 from common.compose.names import SECTIONS, Sections, StackContext
 from common.compose.service import service_spec
+from common.compose.spelling import with_current_spelling
 
 Spec = dict[str, Any]
 Specs = dict[str, Spec]  # keyed by the name in the file
@@ -27,6 +28,7 @@ class TranslatedProject(NamedTuple):
 
 
 def translate_project(stack: str, project: Sections) -> TranslatedProject:
+    project = with_current_spelling(project)
     names = StackContext(stack, {section: project.get(section, {}) for section in SECTIONS})
     translator = _Translator(names)
     return TranslatedProject(

@@ -42,6 +42,7 @@ from common.model.shared import Mount
 from common.notation import autoscale
 from common.notation.policies import parse_restart
 from common.notation.ports import parse_exposed
+from common.notation.renamed import UPDATE_KEYS
 from common.notation.rollouts import apply_rollout_defaults, parse_canary_wait
 from common.specs.volume_placement import single_writer_mounts
 
@@ -59,9 +60,9 @@ _ROLLOUT_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "max_failure_ratio": ("MaxFailureRatio", as_float),
     "order": ("Order", as_str),
 }
-_CANARY_FIELDS: dict[str, tuple[str, ValueParser]] = {
+CANARY_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "canary": ("Tasks", as_uint),
-    "then": ("Quiet", lambda value, where: parse_with(parse_canary_wait, value, where)),
+    "promote_after": ("Quiet", lambda value, where: parse_with(parse_canary_wait, value, where)),
 }
 _AUTOSCALE_FIELDS: dict[str, tuple[str, ValueParser]] = {
     key: (field, partial(parse_with, parse)) for key, (field, parse) in autoscale.KEYS.items()
@@ -122,9 +123,7 @@ def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
         spec["Schedule"] = schedule
     if web := translate_routes(extension.get("web"), names, f"{where}.{EXTENSION_KEY}.web"):
         spec["Web"] = web
-    if extension.get("one_by_one") is not None and as_bool(
-        extension["one_by_one"], f"{where}.{EXTENSION_KEY}.one_by_one"
-    ):
+    if as_bool(extension.get("ordered_start"), f"{where}.{EXTENSION_KEY}.ordered_start"):
         spec["OneByOne"] = True
     if deploy.get("autoscale") is not None:
         entry = check_keys(deploy["autoscale"], _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
@@ -136,13 +135,14 @@ def service_spec(name: str, service: Spec, names: StackContext) -> Spec:
     )
     for key, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if deploy.get(key) is not None:
-            extra = () if key == "rollback_config" else (*_CANARY_FIELDS,)
-            entry = with_x_aliases(check_keys(deploy[key], (*_ROLLOUT_FIELDS, *extra), f"{where}.deploy.{key}"), extra)
+            extra = () if key == "rollback_config" else (*CANARY_FIELDS,)
+            entry = check_keys(deploy[key], (*_ROLLOUT_FIELDS, *extra), f"{where}.deploy.{key}", UPDATE_KEYS)
+            entry = with_x_aliases(entry, extra)
             spec[field] = map_fields(entry, _ROLLOUT_FIELDS, f"{where}.deploy.{key}")
-            if canary := map_fields(entry, _CANARY_FIELDS, f"{where}.deploy.{key}"):
+            if canary := map_fields(entry, CANARY_FIELDS, f"{where}.deploy.{key}"):
                 if "Tasks" not in canary:
                     raise ComposeError(
-                        f"{where}.deploy.{key}.then", "requires canary, the number of tasks to update first"
+                        f"{where}.deploy.{key}.promote_after", "requires canary, the number of tasks to update first"
                     )
                 spec["Canary"] = canary
     apply_rollout_defaults(spec)

@@ -10,6 +10,7 @@ from common.compose.keys import check_keys
 from common.compose.values import ValueParser, as_bool, as_command, as_str, map_fields
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL
 from common.notation.backups import format_backup_label
+from common.notation.renamed import VOLUME_KEYS
 from common.specs.volume_labels import LABEL_PREFIX, parse_placement_spec
 
 
@@ -28,27 +29,28 @@ def _backup(value: Any, where: str) -> str:
         raise ComposeError(where, str(error)) from None
 
 
-_KEYS: dict[str, tuple[str, ValueParser]] = {
+_LABELS: dict[str, tuple[str, ValueParser]] = {  # key → (stored label, parser)
     "copies": (f"{LABEL_PREFIX}copies", as_str),
-    "after": (f"{LABEL_PREFIX}after", as_str),
+    "failover_after": (f"{LABEL_PREFIX}after", as_str),
     "pause": (f"{LABEL_PREFIX}pause", _on_off),
-    "before": (f"{LABEL_PREFIX}before", _command),
-    "behind": (f"{LABEL_PREFIX}behind", _command),
+    "pre_copy": (f"{LABEL_PREFIX}before", _command),
+    "post_copy": (f"{LABEL_PREFIX}behind", _command),
     "backup": (f"{LABEL_PREFIX}backup", _backup),
 }
+KEYS = (*_LABELS, "empty")
 
 
 def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str]:
     """Return the mount labels for the volume entry at path `where`. Raises ComposeError."""
     path = f"{where}.x-shoal"
-    options = check_keys(entry.get("x-shoal"), ("empty", *_KEYS), path)
-    labels: dict[str, str] = map_fields(options, _KEYS, path)
+    options = check_keys(entry.get("x-shoal"), KEYS, path, VOLUME_KEYS)
+    labels: dict[str, str] = map_fields(options, _LABELS, path)
     for label, value in labels.items():
         try:
             parse_placement_spec("", {label: value})
         except ValueError as error:
-            key = label.removeprefix(LABEL_PREFIX)
-            raise ComposeError(f"{path}.{key}", str(error).removeprefix(f"{label}: ")) from None
+            key = VOLUME_KEYS.current(label.removeprefix(LABEL_PREFIX))
+            raise ComposeError(f"{path}.{key}", str(error).removeprefix(f"{LABEL_PREFIX}{key}: ")) from None
     for other, reason in (("driver_opts", "the data is not stored on a node"), ("external", "set `name` instead")):
         if labels and entry.get(other):
             raise ComposeError(path, f"{', '.join(options)} cannot be combined with {other}: {reason}")

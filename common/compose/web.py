@@ -19,6 +19,7 @@ from common.compose.values import (
     parse_each,
     parse_with,
 )
+from common.notation.renamed import ROUTE_KEYS
 from common.notation.web import (
     BOOLEAN,
     DURATION,
@@ -42,7 +43,7 @@ _PARSERS: dict[str, ValueParser] = {
     PAIRS: as_labels,
     LINES: as_str_list,
 }
-_REFERENCE_SECTIONS = {"accounts": "secrets", "certificate": "secrets", "errors": "configs"}
+_REFERENCE_SECTIONS = {"basic_auth_secret": "secrets", "certificate": "secrets", "error_pages": "configs"}
 
 
 def translate_routes(value: Any, names: StackContext, where: str) -> list[dict[str, Any]]:
@@ -55,7 +56,7 @@ def translate_routes(value: Any, names: StackContext, where: str) -> list[dict[s
 def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, Any]:
     if not isinstance(value, dict):
         return parse_with(parse_route, value, where)
-    entry = check_keys(value, ("address", *ROUTE_SETTINGS), where)
+    entry = check_keys(value, ("address", *ROUTE_SETTINGS), where, ROUTE_KEYS)
     if not entry.get("address"):
         raise ComposeError(where, "address is required, such as {address: shop.example.com}")
     route = parse_with(parse_route, entry["address"], f"{where}.address")

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from common.compose.errors import first_path_segment
+from common.compose.override import Override
 from common.compose.scalars import resolve_scalar
 from common.composefile.yaml_hints import explain_yaml_error, format_excerpt
 from common.errors import InvalidArgument
@@ -20,13 +21,6 @@ if TYPE_CHECKING:
     import yaml
 
 _STR_TAG, _STANDARD_TAG_PREFIX = "tag:yaml.org,2002:str", "tag:yaml.org,2002:"
-
-
-class Override:
-    """Wraps a value tagged `!override`, which replaces earlier values instead of merging. `!reset` wraps None and removes them."""
-
-    def __init__(self, value: Any) -> None:
-        self.value = value
 
 
 class YamlSyntaxError(InvalidArgument):

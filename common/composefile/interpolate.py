@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
+from common.compose.override import Override
 from common.composefile.budget import ExpansionBudget
-from common.composefile.document import Override
 
 _MAX_DEPTH = 20
 _START = re.compile(r"\$(?:(?P<escaped>\$)|(?P<plain>[A-Za-z_]\w*)|(?P<brace>\{))", re.ASCII)

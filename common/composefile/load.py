@@ -15,6 +15,7 @@ from common.compose import container
 from common.compose.errors import ComposeError
 from common.compose.keys import check_keys, check_map
 from common.compose.names import SECTIONS
+from common.compose.spelling import path_spellings, with_current_spelling
 from common.compose.unsupported import UNSUPPORTED_TOP_KEYS, reject_unsupported
 from common.compose.values import as_str
 from common.composefile.budget import ExpansionBudget
@@ -72,7 +73,7 @@ class Compose:
 
     def format_error(self, error: ComposeError) -> str:
         """Return the error's message with its file and line, naming the unset variable that caused it, if any."""
-        names = [var.name for var in self.unset if var.path == error.where]
+        names = [var.name for var in self.unset if var.path in path_spellings(error.where)]
         return _format_error(self._files, error) + "".join(f": {name} is not set" for name in names[:1])
 
     def location(self, path: str) -> str:
@@ -113,7 +114,7 @@ def load_compose(
         with _locate_errors([file]):
             budget.add_values(file.content, "")
             if not variables:
-                return file.content
+                return with_current_spelling(file.content)
             result: dict[str, Any] = interpolate(
                 file.content,
                 env,
@@ -121,7 +122,7 @@ def load_compose(
                 on_unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
                 budget=budget,
             )
-        return result
+            return with_current_spelling(result)
 
     @cache
     def parse_file(path: str) -> list[Document]:
@@ -186,8 +187,13 @@ def _format_error(files: Sequence[Document], error: ComposeError) -> str:
 
 
 def _location(files: Sequence[Document], path: str) -> str:
-    best = max(reversed(files), key=lambda file: file.find(path)[0], default=None)
-    return best.location(path) if best else ""
+    """Return the location in the last file that resolves the most of `path`, in any spelling."""
+    matches = [
+        (len(spelling) - file.find(spelling)[0], file.location(spelling))
+        for file in reversed(files)
+        for spelling in path_spellings(path)
+    ]
+    return min(matches, key=lambda match: match[0])[1] if matches else ""
 
 
 def sanitize_project_name(name: str) -> str:

@@ -12,9 +12,9 @@ from posixpath import join
 from typing import Any
 
 from common.compose.errors import ComposeError
+from common.compose.override import Override
 from common.compose.ports import translate_ports
 from common.compose.values import as_hosts, as_pairs, as_str, as_str_list
-from common.composefile.document import Override
 
 Path = tuple[str, ...]
 _REPLACED_KEYS = {"command", "entrypoint", "healthcheck.test", "ulimits.*"}

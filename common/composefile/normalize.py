@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from common.compose.errors import ComposeError
 from common.compose.names import Sections
 from common.compose.service import PINNED_NODE_KEY
+from common.compose.spelling import with_stored_spelling
 from common.compose.values import as_command, as_str_list
 from common.composefile.bind_mounts import first_relative_source, resolve_mounts, resolve_volumes
 from common.composefile.commands import split_command
@@ -34,7 +35,9 @@ class LocalNode(NamedTuple):
 def normalize_project(compose: Compose, node: LocalNode | None = None) -> Sections:
     """Return the normalized project. Services that mount relative paths are pinned to `node`. Raises ComposeError."""
     services = {name: _normalize_service(name, compose, node) for name in compose["services"]}
-    return {**compose.sections, **_needed_files(compose), "volumes": resolve_volumes(compose), "services": services}
+    return with_stored_spelling(
+        {**compose.sections, **_needed_files(compose), "volumes": resolve_volumes(compose), "services": services}
+    )
 
 
 def legacy_services(compose: Compose, project: Sections, node: LocalNode | None = None) -> dict[str, Entry]:
@@ -43,7 +46,7 @@ def legacy_services(compose: Compose, project: Sections, node: LocalNode | None 
     stack.compose_mode = False
     for name, service in project["services"].items():
         with suppress(ComposeError):
-            legacy = _normalize_base(name, stack, node)
+            legacy = with_stored_spelling({"services": {name: _normalize_base(name, stack, node)}})["services"][name]
             if {**legacy, "deploy": with_compose_label(legacy, "")} != service:
                 services[name] = legacy
     return services

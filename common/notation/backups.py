@@ -16,10 +16,11 @@ if TYPE_CHECKING:
     from common.model import BackupSchedule
 
 BACKUP_LABEL = "shoal.backup"
+BACKUP_KEYS = ("to", "every", "keep")
 RETENTION_PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
 _MINUTE = 60 * 10**9  # nanoseconds
 _DAY = 24 * 60 * _MINUTE
-_MAX_RETAINED = 10_000
+MAX_RETAINED = 10_000
 _SYNTAX_HINT = "expected a target and options, such as `offsite every=6h daily=7 weekly=4`"
 
 
@@ -31,7 +32,7 @@ def format_backup_label(value: Mapping[str, Any] | str) -> str:
         raise ValueError(f"invalid backup {value!r}: {_SYNTAX_HINT}")
     else:
         keep = value.get("keep") or {}
-        if unknown := [*(value.keys() - {"to", "every", "keep"})]:
+        if unknown := [*(value.keys() - {*BACKUP_KEYS})]:
             raise ValueError(f"unknown backup option {unknown[0]!r}: supported options are to, every and keep")
         if not isinstance(keep, dict):
             raise ValueError(f"invalid value {keep!r} for keep: expected a mapping such as {{daily: 7, weekly: 4}}")
@@ -61,6 +62,6 @@ def parse_backup(text: str) -> BackupSchedule:
             )
     if not _MINUTE <= every <= 366 * _DAY:
         raise ValueError("the backup interval must be between 1 minute and 366 days")
-    if any(not 0 < count <= _MAX_RETAINED for count in keep.values()):
-        raise ValueError(f"the number of backups to keep must be between 1 and {_MAX_RETAINED}")
+    if any(not 0 < count <= MAX_RETAINED for count in keep.values()):
+        raise ValueError(f"the number of backups to keep must be between 1 and {MAX_RETAINED}")
     return BackupSchedule(to=target, every=every, keep=keep)

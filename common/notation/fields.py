@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from common.notation.renamed import NO_RENAMES, Renames
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-def parse_fields(text: str, allowed: Iterable[str] = ()) -> list[tuple[str, str | None]]:
-    """Return (lowercase name, value or None) pairs in order. Quotes protect commas. Raises ValueError for a name not in `allowed`."""
+def parse_fields(text: str, allowed: Iterable[str] = (), renames: Renames = NO_RENAMES) -> list[tuple[str, str | None]]:
+    """Return (lowercase name, value or None) pairs in order. Quotes protect commas, and old names become current ones.
+
+    Raises ValueError for a name not in `allowed`, and for two spellings of one name.
+    """
     import csv
 
     try:
@@ -19,12 +24,13 @@ def parse_fields(text: str, allowed: Iterable[str] = ()) -> list[tuple[str, str 
     for cell in cells:
         name, equals, value = cell.partition("=")
         name = name.strip().lower()
-        if allowed and name not in allowed:
+        if allowed and renames.current(name) not in allowed:
             raise ValueError(f"invalid field {name!r} in {text!r}: supported fields are {', '.join(allowed)}")
         fields.append((name, value if equals else None))
     if not fields:
         raise ValueError("invalid argument: the value is empty")
-    return fields
+    renames.check_unambiguous(name for name, _ in fields)
+    return [(renames.current(name), value) for name, value in fields]
 
 
 def parse_bool_field(name: str, value: str | None) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 _SIZE = r"(?i:(\d{1,19}(?:\.\d+)?)\s*([kmgtp]?)i?b?)"
-_DURATION_PART = r"(\d{1,19}(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h)"
+DURATION_PART = r"(\d{1,19}(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h)"
 _NANOSECONDS = {"ns": 1, "us": 10**3, "µs": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3600 * 10**9}
 
 
@@ -32,7 +32,7 @@ def parse_duration(text: str) -> int:
         return 0
     import re
 
-    parts = re.findall(_DURATION_PART, body) if re.fullmatch(f"({_DURATION_PART})+", body) else ()
+    parts = re.findall(DURATION_PART, body) if re.fullmatch(f"({DURATION_PART})+", body) else ()
     total = sum(round(float(number) * _NANOSECONDS[unit]) for number, unit in parts)
     if not parts or total >= 1 << 63:
         raise ValueError(

@@ -6,6 +6,7 @@ Compose files, flags and labels share the settings in `ROUTE_SETTINGS`, each wit
 from __future__ import annotations
 
 from common.notation.fields import parse_bool_field, parse_fields, parse_int_field
+from common.notation.renamed import ROUTE_FIELDS, ROUTE_KEYS
 from common.notation.units import parse_bytes, parse_duration
 
 TYPE_CHECKING = False
@@ -32,24 +33,25 @@ ROUTE_SETTINGS = {  # name → (API field of WebRoute, value type)
     "strip": ("Strip", BOOLEAN),
     "weight": ("Weight", NUMBER),
     "redirect": ("Redirect", TEXT),
-    "also": ("Also", STRING_LIST),
+    "redirect_from": ("Also", STRING_LIST),
     "headers": ("Headers", PAIRS),
     "request_headers": ("RequestHeaders", PAIRS),
-    "accounts": ("Accounts", TEXT),
-    "users": ("Users", STRING_LIST),
-    "login": ("Login", TEXT),
+    "basic_auth_secret": ("Accounts", TEXT),
+    "basic_auth_users": ("Users", STRING_LIST),
+    "forward_auth": ("Login", TEXT),
     "allow": ("Allow", STRING_LIST),
     "rate": ("Rate", TEXT),
     "max_body": ("MaxBody", SIZE),
     "timeout": ("Timeout", DURATION),
     "compress": ("Compress", BOOLEAN),
     "sticky": ("Sticky", BOOLEAN),
-    "errors": ("Errors", PAIRS),
+    "error_pages": ("Errors", PAIRS),
     "maintenance": ("Maintenance", BOOLEAN),
     "proxy_protocol": ("ProxyProtocol", TEXT),
-    "raw": ("Raw", LINES),
+    "haproxy_config": ("Raw", LINES),
 }
-_SPEC_ONLY_SETTINGS = ("certificate", "accounts", "errors", "raw")  # access to these is checked only in the spec
+# Labels cannot set these, because access to them is checked only in the spec.
+_SPEC_ONLY_SETTINGS = ("certificate", "basic_auth_secret", "error_pages", "haproxy_config")
 WEB_LABEL = "shoal.web"  # comma-separated routes; options are shoal.web.port, shoal.web.headers.NAME, …
 _SCHEMES = {"http://": "off", "https://": ""}
 
@@ -87,7 +89,7 @@ def parse_web_flag(text: str) -> dict[str, Any]:
     if "=" not in text.partition("/")[0]:
         return parse_route(text)
     allowed = ("address", *(name.replace("_", "-") for name in ROUTE_SETTINGS))
-    fields = parse_fields(text, allowed)
+    fields = parse_fields(text, allowed, ROUTE_FIELDS)
     address = next((value for name, value in fields if name == "address"), None)
     if not address:
         raise ValueError(f"invalid web route {text!r}: address is required")
@@ -105,13 +107,14 @@ def parse_route_labels(labels: Mapping[str, str]) -> list[dict[str, Any]]:
     for label, value in labels.items() if routes else ():
         if label.startswith(f"{WEB_LABEL}."):
             name, _, key = label.removeprefix(f"{WEB_LABEL}.").replace("-", "_").partition(".")
+            name = ROUTE_KEYS.current(name)
             if name not in ROUTE_SETTINGS:
                 raise ValueError(
                     f"unknown label {label}: supported labels are {', '.join(f'{WEB_LABEL}.{setting}' for setting in ROUTE_SETTINGS)}"
                 )
             if name in _SPEC_ONLY_SETTINGS:
                 raise ValueError(
-                    f"{name} cannot be set with label {label}: use --web address=…,{name}=… or a compose file"
+                    f"{name} cannot be set with label {label}: use --web address=…,{name.replace('_', '-')}=… or a compose file"
                 )
             for address in routes:
                 _add_setting(address, name, f"{label.rpartition('.')[2]}:{value}" if key else value)

@@ -1,10 +1,11 @@
 """Parses a volume's replication and backup settings from the labels of its mounts, which Docker's clients can set too.
 
-    shoal.copies=2   shoal.after=60s   shoal.pause=off   shoal.before=COMMAND   shoal.behind=COMMAND   shoal.anew=on
-    shoal.backup="offsite every=6h daily=7"   (common/notation/backups.py)
+    shoal.copies=2   shoal.failover_after=60s   shoal.pause=off   shoal.pre_copy=COMMAND   shoal.post_copy=COMMAND
+    shoal.reprovision=on   shoal.backup="offsite every=6h daily=7"   (common/notation/backups.py)
 
-The keys under a compose volume's `x-shoal` have the same names, except that `anew` is written as `empty: allowed` together with
-`after`. These labels are not applied to the volume that a node creates.
+The keys under a compose volume's `x-shoal` have the same names, except that `reprovision` is written as `empty: allowed` together
+with `failover_after`. Specs hold the labels under their old names (common/notation/renamed.py). These labels are not applied to the
+volume that a node creates.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import Any
 
 from common.model.volume_placement import VolumePlacementSpec
 from common.notation.backups import parse_backup
+from common.notation.renamed import MOUNT_LABELS
 from common.notation.units import parse_duration
 
 LABEL_PREFIX = "shoal."
@@ -30,11 +32,7 @@ def placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
 
 def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumePlacementSpec:
     """Build a volume's spec from its labels. Raises ValueError."""
-    fields = {
-        _SPEC_FIELDS.get(key, key): _parse_label(key, labels[label])
-        for key in _PARSERS
-        if (label := f"{LABEL_PREFIX}{key}") in labels
-    }
+    fields = {key: _parse_label(key, labels[label]) for label, key in PLACEMENT_LABELS.items() if label in labels}
     return VolumePlacementSpec(name=name, **fields)
 
 
@@ -71,12 +69,11 @@ def _parse_on_off(text: str) -> bool:
 
 _PARSERS: dict[str, Callable[[str], Any]] = {
     "copies": _parse_replica_count,
-    "after": _parse_failover_after,
+    "failover_after": _parse_failover_after,
     "pause": _parse_on_off,
-    "before": shlex.split,
-    "behind": shlex.split,
-    "anew": _parse_on_off,
+    "pre_copy": shlex.split,
+    "post_copy": shlex.split,
+    "reprovision": _parse_on_off,
     "backup": parse_backup,
 }
-_SPEC_FIELDS = {"after": "failover_after", "before": "pre_copy", "behind": "post_copy", "anew": "reprovision"}
-PLACEMENT_LABELS = tuple(f"{LABEL_PREFIX}{key}" for key in _PARSERS)
+PLACEMENT_LABELS = {MOUNT_LABELS.old(f"{LABEL_PREFIX}{key}"): key for key in _PARSERS}  # stored label → spec field

@@ -58,7 +58,7 @@ def apply_middleware(kind: str, fields: LabelFields, route: WebRoute) -> WebRout
     """Return the route with a middleware applied. Raises ValueError if a route cannot express it."""
     if kind not in _HANDLERS:
         raise ValueError(
-            "not supported: use `login` in x-shoal.web instead" if kind == "forwardauth" else "not supported"
+            "not supported: use `forward_auth` in x-shoal.web instead" if kind == "forwardauth" else "not supported"
         )
     return _HANDLERS[kind](fields, route)
 

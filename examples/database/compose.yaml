@@ -10,8 +10,8 @@ services:
     deploy:
       replicas: 3
       placement: {max_replicas_per_node: 1}
-    x-shoal: {one_by_one: true}
+    x-shoal: {ordered_start: true}
 volumes:
   data:
     name: "db-{{.Task.Slot}}"
-    x-shoal: {empty: allowed, after: 10m} # after 10 minutes without its node, a member restarts empty on another node
+    x-shoal: {empty: allowed, failover_after: 10m} # after 10 minutes without its node, a member restarts empty on another node

@@ -49,6 +49,6 @@ def check_stranded_volumes(view: View) -> Iterator[Finding]:
             text = f"{service.spec.name}.{task.slot} is running without its data: volume {name} is still on node {node_name(node)}"
             hint = (
                 f"move it back with `docker service update --constraint-add node.id=={node.id} "
-                f"{service.spec.name}`; to keep tasks with their data, run `shoal swarm update --volumes home`"
+                f"{service.spec.name}`; to keep tasks with their data, run `shoal swarm update --volumes pinned`"
             )
             yield Finding(level=WARNING, topic="volumes", text=text, next=hint)

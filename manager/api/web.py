@@ -106,7 +106,7 @@ def _route_errors(view: View, service: Service, route: WebRoute, certificate: We
         yield f"the image does not expose exactly one TCP port: specify one, such as {route.host}:8000{route.path}"
     if route.raw:
         refusals = (node.description.raw_config_errors.get(route.host_path) for node in view.all(Node))
-        yield from (f"raw configuration was rejected: {refusal}" for refusal in sorted({*filter(None, refusals)}))
+        yield from (f"haproxy_config was rejected: {refusal}" for refusal in sorted({*filter(None, refusals)}))
     if needs_acme_certificate(route) and not (certificate and certificate.chain):
         yield (certificate.error if certificate else "") or "certificate issuance is pending"
     elif certificate and certificate.error:

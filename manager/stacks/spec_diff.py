@@ -13,7 +13,9 @@ from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWE
 from common.model import Network, ServiceSpec
 from common.model.base import Spec
 from common.notation import autoscale
+from common.notation.renamed import MOUNT_LABELS, SERVICE_LABELS
 from common.notation.units import duration_text
+from common.notation.web import ROUTE_SETTINGS
 from manager.store.base import View
 
 _CONTAINER_PREFIX, _TASK_PREFIX = "TaskTemplate.ContainerSpec.", "TaskTemplate."
@@ -46,14 +48,14 @@ _COMPOSE_NAMES = {
     "Web": "x-shoal.web",
     "Autoscale": "deploy.autoscale",
     **{f"Autoscale.{field}": f"deploy.autoscale.{key}" for key, (field, _) in autoscale.KEYS.items()},
-    "OneByOne": "x-shoal.one_by_one",
+    "OneByOne": "x-shoal.ordered_start",
     "Schedule": "x-shoal.schedule",
     **{f"Schedule.{field}": f"x-shoal.schedule.{key}" for key, (field, _) in schedule.KEYS.items()},
     "EndpointSpec.Ports": "ports",
     "EndpointSpec.Mode": "deploy.endpoint_mode",
     "Mode.Replicated.Replicas": "deploy.replicas",
     "Canary.Tasks": "deploy.update_config.canary",
-    "Canary.Quiet": "deploy.update_config.then",
+    "Canary.Quiet": "deploy.update_config.promote_after",
     "UpdateConfig": "deploy.update_config",
     "RollbackConfig": "deploy.rollback_config",
     "Labels": "deploy.labels",
@@ -87,7 +89,7 @@ class FieldChange(Spec, frozen=True, kw_only=True):
 
 
 def diff_service_specs(view: View, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
-    changes = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
+    changes = _diff_values(_displayed_spec(view, old), _displayed_spec(view, new))
     return [field for field in changes if field.name not in _HIDDEN_FIELDS]
 
 
@@ -95,11 +97,12 @@ def diff_structs(old: msgspec.Struct, new: msgspec.Struct) -> list[FieldChange]:
     return _diff_values(msgspec.to_builtins(old), msgspec.to_builtins(new))
 
 
-def _with_network_names(view: View, spec: ServiceSpec) -> dict[str, Any]:
+def _displayed_spec(view: View, spec: ServiceSpec) -> dict[str, Any]:
     raw: dict[str, Any] = msgspec.to_builtins(spec)
     for attachment in raw.get("TaskTemplate", {}).get("Networks", ()):
         network = view.get(Network, attachment["Target"])
         attachment["Target"] = network.spec.name if network else attachment["Target"]
+    _rename_for_display(raw)
     return raw
 
 
@@ -117,6 +120,16 @@ def _field_change(path: str, old: str, new: str) -> FieldChange:
         if path.endswith(suffix) and old and new:
             return FieldChange(name=_compose_name(path.removesuffix(suffix)), old="old content", new="new content")
     return FieldChange(name=_compose_name(path), old=old, new=new)
+
+
+def _rename_for_display(spec: dict[str, Any]) -> None:
+    """Give route settings their compose keys, and renamed labels their current names."""
+    for route in spec.get("Web", ()):
+        route.update({key: route.pop(field) for key, (field, _) in ROUTE_SETTINGS.items() if field in route})
+    mounts = spec.get("TaskTemplate", {}).get("ContainerSpec", {}).get("Mounts", ())
+    for owner, renames in ((spec, SERVICE_LABELS), *((m.get("VolumeOptions", {}), MOUNT_LABELS) for m in mounts)):
+        if labels := owner.get("Labels"):
+            owner["Labels"] = {renames.current(name): value for name, value in labels.items()}
 
 
 def _compose_name(path: str) -> str:

@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from common.api.parse import parse_object
 from common.compose.project import TranslatedProject, translate_project
+from common.compose.spelling import with_stored_spelling
 from common.model import Deployment, ServiceSpec
 
 
@@ -25,6 +28,7 @@ class PreparedDeployment(NamedTuple):
 
 def prepare_deployment(name: str, deployment: Deployment) -> PreparedDeployment:
     """Translate a deployment. Raises InvalidArgument if a service spec cannot be parsed."""
+    deployment = replace(deployment, project=with_stored_spelling(deployment.project))
     project = translate_project(name, deployment.project)
     return PreparedDeployment(
         name, deployment, project, {key: parse_object(s, ServiceSpec) for key, s in project.services.items()}

@@ -53,7 +53,7 @@ def credentials_for_service(view: View, service: Service) -> list[ClusterCredent
 
 def describe_credentials(account: ClusterCredentials) -> str:
     """Describe the credentials to any user that can see the service. The error details are omitted, because they are for admins only."""
-    warning = " (failing: run `shoal registry accounts` for details)" if account.error else ""
+    warning = " (failing: run `shoal registry credentials` for details)" if account.error else ""
     return f"cluster credentials for {account.spec.name}{warning}"
 
 

@@ -27,6 +27,7 @@ from manager.validation.references import (
     normalize_service_spec,
     referenced_ids,
 )
+from manager.validation.renamed_labels import with_stored_labels
 from manager.validation.service import check_service, is_same_mode
 from manager.validation.version_skew import check_managers_support
 from manager.validation.web import check_routes_available
@@ -79,14 +80,16 @@ def advance_job_iteration(view: View, before: Service, after: Service) -> Servic
 
 def _validate_spec(view: View, spec: ServiceSpec, service_id: str = "") -> ServiceSpec:
     spec = replace(spec, canary=None) if spec.canary == Canary() else spec
+    service = view.get(Service, service_id)
+    old = service.spec if service else ServiceSpec()
+    spec = with_stored_labels(spec, old)
     check_service(spec)
     if spec.autoscale:
         check_managers_support(view, AUTOSCALE, "autoscaling")
     if spec.schedule:
         check_managers_support(view, SCHEDULES, "schedules")
     spec = apply_traefik_setting(view, spec)
-    identity, service = caller.current(), view.get(Service, service_id)
-    old = service.spec if service else ServiceSpec()
+    identity = caller.current()
     if spec.canary and not old.canary:
         check_managers_support(view, CANARY, "canary updates")
     scoped = view_for_caller(view, identity, referenced_ids(old))

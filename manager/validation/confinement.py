@@ -185,7 +185,7 @@ class _ConfinementPolicy:
     def _route_violation(self, route: WebRoute) -> str:
         """Return why the route needs an admin's permission, or "". The owner of a route receives all traffic sent to it."""
         if route.raw:
-            return "is not allowed to use raw proxy configuration in its routes"
+            return "is not allowed to use haproxy_config in its routes"
         if route.login:
             return f"is not allowed to forward authentication requests to {route.login}"
         users = self._view.find(User, "name", self._caller.name)

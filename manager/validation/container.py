@@ -10,6 +10,7 @@ from common.errors import InvalidArgument, Unsupported
 from common.model import ContainerSpec
 from common.model.service import CONTINUE, REPLACE, DNSConfig, FileTarget, Privileges
 from common.model.shared import HealthConfig, Mount
+from common.notation.renamed import MOUNT_LABELS
 from common.notation.signals import parse_catchable_signal
 from common.specs.container_checks import check_isolation, check_single_line
 from common.specs.volume_labels import parse_placement_spec, placement_labels
@@ -129,7 +130,7 @@ def _check_volume_labels(mount: Mount) -> None:
     except ValueError as error:
         raise InvalidArgument(f"invalid mount {mount.target}: label {error}") from None
     if placement_labels(labels) and not is_placeable(mount):
-        label = next(iter(placement_labels(labels)))
+        label = MOUNT_LABELS.current(next(iter(placement_labels(labels))))
         raise InvalidArgument(
             f"invalid mount {mount.target}: label {label} requires a named volume without driver options"
         )

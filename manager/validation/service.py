@@ -82,7 +82,7 @@ def _check_mode(spec: ServiceSpec) -> None:
     if (mode.replicated_job or mode.global_job) and (spec.update_config or spec.rollback_config):
         raise InvalidArgument("update and rollback configurations are not allowed for services in a job mode")
     if spec.one_by_one and (mode.global_ or mode.replicated_job or mode.global_job):
-        raise InvalidArgument("invalid service mode: one-by-one requires a replicated service")
+        raise InvalidArgument("invalid service mode: ordered-start requires a replicated service")
 
 
 def _check_schedule(spec: ServiceSpec) -> None:
@@ -150,9 +150,9 @@ def _check_canary(spec: ServiceSpec) -> None:
     if spec.mode.replicated_job or spec.mode.global_job:
         raise InvalidArgument("invalid service mode: jobs do not support canary updates")
     if not spec.canary.tasks:
-        raise InvalidArgument("update-then requires update-canary, the number of tasks to update first")
+        raise InvalidArgument("update-promote-after requires update-canary, the number of tasks to update first")
     if spec.canary.quiet_period < 0:
-        raise InvalidArgument("update-then cannot be negative")
+        raise InvalidArgument("update-promote-after cannot be negative")
 
 
 def _check_update(kind: str, config: UpdateConfig | None, *, rollback: bool) -> None:

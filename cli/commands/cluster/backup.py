@@ -36,13 +36,13 @@ PASSPHRASE_OPTION = grammar.option(
 )
 @PASSPHRASE_OPTION
 @grammar.option(
-    "--unsealed",
+    "--unencrypted",
     is_flag=True,
     help="Do not encrypt the backup, which leaves all secrets readable",
 )
 @grammar.argument("file", metavar="FILE")
 @grammar.pass_session
-def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) -> None:
+def backup(session: Session, file: str, passphrase_file: str, unencrypted: bool) -> None:
     """The backup is a consistent snapshot of all services, networks, secrets, configs and nodes, plus the cluster's keys.
 
     Protect it as you would a manager's disk.
@@ -50,18 +50,18 @@ def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) ->
     path = Path(file)
     if path.is_dir() or not path.parent.is_dir():
         raise CliError(f"invalid path {file!r}: must be a file in an existing directory")
-    if unsealed and passphrase_file:
-        raise grammar.UsageError("--unsealed and --passphrase-file are mutually exclusive")
-    passphrase = b"" if unsealed else read_passphrases(passphrase_file, confirm=True)[0]
+    if unencrypted and passphrase_file:
+        raise grammar.UsageError("--unencrypted and --passphrase-file are mutually exclusive")
+    passphrase = b"" if unencrypted else read_passphrases(passphrase_file, confirm=True)[0]
     data = _download_backup(session.client)
     try:
         header = files.read_backup_header(data)
-        write_file(path, data if unsealed else files.encrypt_backup(data, passphrase))
+        write_file(path, data if unencrypted else files.encrypt_backup(data, passphrase))
     except ShoalError as error:
         raise CliError(error.message) from None
     except OSError as error:
         raise CliError(f"cannot write {file}: {error.strerror or error}") from None
-    if unsealed:
+    if unencrypted:
         grammar.echo(
             f"WARNING! {file} is not encrypted and contains the cluster's keys and secrets.",
             err=True,

@@ -79,7 +79,7 @@ COLUMNS: Columns = {
 }
 
 
-@command(examples=["shoal registry accounts", "shoal registry accounts --json"])
+@command(examples=["shoal registry credentials", "shoal registry credentials --json"])
 @list_format_option
 @quiet_option
 @grammar.pass_session

@@ -62,14 +62,14 @@ def gc(session: Session, untagged: bool, grace: int, force: bool) -> None:
     )
 
 
-@command(examples=["shoal registry update --copies 3", "shoal registry update --patience 10m"])
+@command(examples=["shoal registry update --copies 3", "shoal registry update --replace-after 10m"])
 @grammar.option("--copies", type=int, help="Number of nodes that store each blob")
 @grammar.option(
-    "--patience", type=DURATION, help="How long a node can be down before its blobs are replicated elsewhere"
+    "--replace-after", type=DURATION, help="How long a node can be down before its blobs are replicated elsewhere"
 )
 @grammar.pass_session
-def update(session: Session, copies: int | None, patience: int | None) -> None:
-    if copies is None and patience is None:
-        raise CliError("nothing to update: pass --copies or --patience")
-    seconds = None if patience is None else round(patience / 1e9)
+def update(session: Session, copies: int | None, replace_after: int | None) -> None:
+    if copies is None and replace_after is None:
+        raise CliError("nothing to update: pass --copies or --replace-after")
+    seconds = None if replace_after is None else round(replace_after / 1e9)
     session.client.post(f"{_REGISTRY_PATH}/configure", {"copies": copies, "patience": seconds})

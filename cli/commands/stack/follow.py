@@ -19,12 +19,12 @@ from cli.stack.request import stack_path
     examples=[
         "shoal stack follow --path deploy/compose.yaml --branch main https://git.example.com/shop.git",
         "shoal stack follow --secret git-token --every 5m -p shop https://git.example.com/shop.git",
-        "shoal stack follow --account registry.example.com https://git.example.com/shop.git",
+        "shoal stack follow --registry-auth registry.example.com https://git.example.com/shop.git",
         "shoal stack follow --stop shop",
     ],
 )
 @grammar.option(
-    "--account",
+    "--registry-auth",
     "registries",
     multiple=True,
     metavar="REGISTRY",

@@ -19,6 +19,7 @@ from cli.show.style import colorize, should_use_color
 from cli.show.units import format_timestamp_age
 from cli.stack.plan import format_plan
 from cli.stack.request import deploying_user, stack_path
+from common.compose.spelling import with_current_spelling
 
 Revision = dict[str, Any]
 _COLUMNS: Columns = {
@@ -91,7 +92,9 @@ def _revision_lines(revision: Revision) -> list[str]:
     """Render a revision as YAML lines, with image digests and a content fingerprint for each secret and config."""
     import yaml
 
-    project = {section: {**entries} for section, entries in revision["Project"].items() if entries}
+    project = {
+        section: {**entries} for section, entries in with_current_spelling(revision["Project"]).items() if entries
+    }
     for key, image in (revision.get("Images") or {}).items():
         service = project["services"][key]
         project["services"][key] = {**service, "image": f"{service['image']}@{image['Digest']}"}

@@ -16,6 +16,7 @@ from cli.flags.types import DURATION, UINT, ValueType
 from cli.session import Session
 from common.fs.textfiles import read_text
 from common.notation.fields import parse_fields
+from common.notation.renamed import VOLUME_POLICIES
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -178,12 +179,12 @@ def leave(session: Session, force: bool) -> None:
     print("Node left the swarm.")
 
 
-@command(examples=["shoal swarm update --task-history-limit 2", "shoal swarm update --volumes home"])
+@command(examples=["shoal swarm update --task-history-limit 2", "shoal swarm update --volumes pinned"])
 @swarm_spec_options("")
 @grammar.option(
     "--volumes",
-    type=grammar.Choice(["home", "any"]),
-    help="Which services are scheduled on their volumes' primary node: home (all) or any (only those deployed with `shoal up`)",
+    type=grammar.Choice(["pinned", "any"], VOLUME_POLICIES),
+    help="Which services are scheduled on their volumes' primary node: pinned (all) or any (only those deployed with `shoal up`)",
 )
 @field_flag(
     "Rebalance",
@@ -200,7 +201,7 @@ def update(session: Session, /, volumes: str | None, web_labels: str | None, **_
     if changes:
         update_swarm(session, changes)
     if volumes:
-        session.client.post("/shoal/v1/cluster/volumes", {"Homes": volumes == "home"})
+        session.client.post("/shoal/v1/cluster/volumes", {"Homes": volumes != "any"})
     if rebalance is not None:
         session.client.post(BALANCE, {"Always": rebalance})
     if web:

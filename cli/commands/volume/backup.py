@@ -120,7 +120,9 @@ def _resolve_node_id(session: Session, name: str) -> str:
     help="Backup target to restore from (default: the target of the volume's backup schedule)",
 )
 @grammar.option("--to", default="", metavar="NAME", help="Name of the new volume (default: the original name)")
-@grammar.option("--set-aside", is_flag=True, help="If a volume with that name exists, rename it first")
+@grammar.option(
+    "--rename-existing", "set_aside", is_flag=True, help="If a volume with that name exists, rename it first"
+)
 @grammar.option(
     "--at",
     default="",
@@ -128,7 +130,8 @@ def _resolve_node_id(session: Session, name: str) -> str:
     help="Point in time to restore, as a date or a duration before now (default: the latest backup)",
 )
 @grammar.option(
-    "--node",
+    "--from-node",
+    "node",
     default="",
     metavar="NODE",
     help="Restore a backup taken on this node (default: prefer scheduled backups and those of the restoring node)",

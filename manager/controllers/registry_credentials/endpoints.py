@@ -105,7 +105,9 @@ class RegistryCredentialsApi(Endpoints):
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             if (account := find_registry_credentials(view, name)) is None:
-                raise NotFound(f"the cluster has no credentials for {name}: list them with `shoal registry accounts`")
+                raise NotFound(
+                    f"the cluster has no credentials for {name}: list them with `shoal registry credentials`"
+                )
             return [Delete(account)], None
 
         return await self._commit_and_respond(build)

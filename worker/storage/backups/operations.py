@@ -276,7 +276,7 @@ class BackupOperations:
         to = to or name
         if not set_aside and to in self._engine.volumes.names():
             raise Conflict(
-                f"volume {to} already exists: restore under another name with --to, or pass --set-aside to rename the existing volume",
+                f"volume {to} already exists: restore under another name with --to, or rename it with --rename-existing",
                 ("volume", to),
             )
         target = await self._open_existing(ref, key)
@@ -346,7 +346,7 @@ def select_snapshot(
     nodes = {item.node for item in matches}
     if not preferred and len(nodes) > 1 and len({item.origin for item in matches}) > 1:
         raise Conflict(
-            f"volume {name} has snapshots from several nodes ({', '.join(sorted(nodes))}): choose one with --node"
+            f"volume {name} has snapshots from several nodes ({', '.join(sorted(nodes))}): choose one with --from-node"
         )
     newest, series = (preferred or matches)[-1], assign_series(snapshots)
     if not node and preferred and _has_foreign_series(matches, newest, own_origins, series):
@@ -388,7 +388,7 @@ def _format_choices(snapshots: Sequence[BackupSnapshot], series: Mapping[str, da
     """Return the flags that select the newest snapshot of each origin and series. Times are rounded up, as `--at` is an upper bound."""
     newest = {(snapshot.origin, series[snapshot.id]): snapshot for snapshot in snapshots}
     return " or ".join(
-        f"--node {snapshot.node} --at {snapshot.time.astimezone(UTC) + timedelta(seconds=1):%Y-%m-%dT%H:%M:%SZ}"
+        f"--from-node {snapshot.node} --at {snapshot.time.astimezone(UTC) + timedelta(seconds=1):%Y-%m-%dT%H:%M:%SZ}"
         for snapshot in sorted(newest.values(), key=lambda snapshot: snapshot.time)
     )
 

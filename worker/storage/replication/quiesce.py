@@ -9,6 +9,7 @@ from datetime import datetime
 
 from common.errors import NotFound, Unavailable
 from common.model import Task, VolumePlacementSpec
+from common.notation.renamed import MOUNT_LABELS
 from common.specs.volume_labels import LABEL_PREFIX, SLOT_TEMPLATE
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import TASK_LABEL, Container
@@ -45,8 +46,8 @@ async def copy_hooks(engine: Engine, spec: VolumePlacementSpec, tasks: Mapping[s
     `tasks` holds this node's tasks by ID. Raises Unavailable.
     """
     writers = [container for container in find_writers(engine, spec.name) if container.running]
-    pre_hooks = _find_hook_commands(writers, tasks, spec.name, "before") if spec.pre_copy else []
-    post_hooks = _find_hook_commands(writers, tasks, spec.name, "behind") if spec.post_copy else []
+    pre_hooks = _find_hook_commands(writers, tasks, spec.name, "pre_copy") if spec.pre_copy else []
+    post_hooks = _find_hook_commands(writers, tasks, spec.name, "post_copy") if spec.post_copy else []
     try:
         await _run_hooks(engine, pre_hooks, "pre_copy")
         yield
@@ -76,10 +77,11 @@ def _find_hook_commands(
 def _read_hook_command(task: Task | None, volume: str, hook: str) -> list[str]:
     if task is None or task.spec is None or task.spec.container_spec is None:
         return []
+    label = MOUNT_LABELS.old(f"{LABEL_PREFIX}{hook}")
     for mount in task.spec.container_spec.mounts:
         if mount.volume_options and SLOT_TEMPLATE.sub(str(task.slot), mount.source) == volume:
             with suppress(ValueError):  # a label from before the release that introduced these commands
-                if command := shlex.split(mount.volume_options.labels.get(f"{LABEL_PREFIX}{hook}", "")):
+                if command := shlex.split(mount.volume_options.labels.get(label, "")):
                     return command
     return []
 

@@ -1,0 +1,41 @@
+"""Converts renamed labels in a service spec to the spelling that is stored (common/notation/renamed.py)."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from common.errors import InvalidArgument
+from common.model import ServiceSpec
+from common.model.shared import Mount
+from common.notation.renamed import MOUNT_LABELS, SERVICE_LABELS
+
+
+def with_stored_labels(spec: ServiceSpec, previous: ServiceSpec) -> ServiceSpec:
+    """Return `spec` with the old label names. Raises InvalidArgument if it sets both spellings of a label.
+
+    `docker service update --label-add` sends the stored labels back along with the added one, so a label that is unchanged
+    from `previous` yields to its other spelling.
+    """
+    superseded = {old for name in spec.labels if (old := SERVICE_LABELS.old(name)) != name}
+    labels = {
+        name: value
+        for name, value in spec.labels.items()
+        if name not in superseded or previous.labels.get(name) != value
+    }
+    try:
+        spec = replace(spec, labels=SERVICE_LABELS.with_old_keys(labels))
+    except ValueError as error:
+        raise InvalidArgument(f"invalid service labels: {error}") from None
+    if (container := spec.task_template.container_spec) is None:
+        return spec
+    container = replace(container, mounts=[*map(_with_stored_mount_labels, container.mounts)])
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
+
+
+def _with_stored_mount_labels(mount: Mount) -> Mount:
+    if (options := mount.volume_options) is None:
+        return mount
+    try:
+        return replace(mount, volume_options=replace(options, labels=MOUNT_LABELS.with_old_keys(options.labels)))
+    except ValueError as error:
+        raise InvalidArgument(f"invalid mount {mount.target}: {error}") from None
