@@ -19,7 +19,9 @@ from cli.main import options  # noqa: E402
 from common.auth import route_policy  # noqa: E402
 from common.auth.caller import DEPLOY, METRICS, VIEW  # noqa: E402
 from common.auth.role_permissions import KIND_PERMISSIONS, NO_ACCESS  # noqa: E402
+from common.notation import renamed  # noqa: E402
 from common.settings import Settings  # noqa: E402
+from docs.schema import render_schema  # noqa: E402
 from shoal.settings import SETTING_HELP  # noqa: E402
 
 SETTINGS_INTRO = """# Daemon settings
@@ -77,11 +79,21 @@ Over TCP, admins can call every endpoint of the Engine API. The other roles can 
 | endpoint | deploy | view | metrics |
 |---|---|---|---|
 """
+RENAMED_INTRO = """# Renamed keys, labels and flags
+
+The old spellings keep working, and switching to a new one restarts nothing. Using both in one place is an error.
+Labels are stored under their old names, so `inspect` shows those, and `docker service update --label-rm` needs them.
+
+| where | old | new |
+|---|---|---|
+"""
 
 
 def pages() -> dict[str, str]:
     return {
         "roles.md": "".join((ROLES_INTRO, *_format_permission_rows(), ENDPOINTS_INTRO, *_format_endpoint_rows())),
+        "renamed.md": RENAMED_INTRO + "".join(_format_renamed_rows()),
+        "x-shoal.schema.json": render_schema(),
         "settings.md": SETTINGS_INTRO + "".join(_format_setting_rows()),
         "commands.md": "".join(
             (
@@ -108,6 +120,12 @@ def _format_endpoint_rows() -> Iterator[str]:
         marks = " | ".join("✓" if role in roles else "" for role in (DEPLOY, VIEW, METRICS))
         if not route.startswith("*"):  # the endpoints under a wildcard have their own rows
             yield f"| `{route}` | {marks} |\n"
+
+
+def _format_renamed_rows() -> Iterator[str]:
+    tables = [table for table in vars(renamed).values() if isinstance(table, renamed.Renames)]
+    for table in (*tables, *renamed.FLAGS):
+        yield from (f"| {table.place} | `{old}` | `{new}` |\n" for old, new in table.current_by_old.items())
 
 
 def _format_setting_rows() -> Iterator[str]:
