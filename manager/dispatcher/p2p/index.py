@@ -230,7 +230,7 @@ class BlobIndex:
         for _ in range(MAX_CHAIN_SCAN):
             if other is None:
                 return
-            before = other.previous
+            previous = other.previous
             if now - other.last_seen > DOWNLOAD_REPORT_TIMEOUT or not self._is_alive(other.node):
                 blob.remove_receiver(other.node)
             else:
