@@ -139,24 +139,24 @@ class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
     line: int = 0  # 1-based Dockerfile line, or 0 if none
 
 
-class BuildPlanned(msgspec.Struct, frozen=True):
+class BuildPlanned(msgspec.Struct, frozen=True, tag="Planned"):
     """The first event of a build, which lists all planned steps in Dockerfile order."""
 
     steps: tuple[BuildStep, ...]
 
 
-class StepStarted(msgspec.Struct, frozen=True):
+class StepStarted(msgspec.Struct, frozen=True, tag="Started"):
     step: BuildStep
     at: datetime
 
 
-class StepCached(msgspec.Struct, frozen=True):
+class StepCached(msgspec.Struct, frozen=True, tag="Cached"):
     """The step's result was found in the cache. A StepCompleted event follows."""
 
     step: BuildStep
 
 
-class StepOutput(msgspec.Struct, frozen=True):
+class StepOutput(msgspec.Struct, frozen=True, tag="Log"):
     """A chunk of a step's output, not split on lines. `stream` is 1 for stdout and 2 for stderr."""
 
     step: BuildStep
@@ -164,7 +164,7 @@ class StepOutput(msgspec.Struct, frozen=True):
     data: bytes
 
 
-class TransferProgress(msgspec.Struct, frozen=True):
+class TransferProgress(msgspec.Struct, frozen=True, tag="Transfer"):
     """Reports the progress of a layer pull or a download, in bytes. `total` is 0 if unknown."""
 
     step: BuildStep
@@ -175,7 +175,7 @@ class TransferProgress(msgspec.Struct, frozen=True):
     message: dict[str, object] = {}  # the original Docker progress message, if any
 
 
-class StepCompleted(msgspec.Struct, frozen=True):
+class StepCompleted(msgspec.Struct, frozen=True, tag="Done"):
     """The step finished. `result` is a 12-digit hex id of its output, for display."""
 
     step: BuildStep
@@ -183,14 +183,14 @@ class StepCompleted(msgspec.Struct, frozen=True):
     result: str = ""
 
 
-class StageSaved(msgspec.Struct, frozen=True):
+class StageSaved(msgspec.Struct, frozen=True, tag="Kept"):
     """The non-target stage ending with this step was saved as image `id`, which is empty if an unneeded stage failed."""
 
     step: BuildStep
     id: str
 
 
-class StepFailed(msgspec.Struct, frozen=True):
+class StepFailed(msgspec.Struct, frozen=True, tag="Failed"):
     """The step failed; `Builder.build` raises the same error. `code` is the command's exit code, or 0 for other errors."""
 
     step: BuildStep
@@ -199,7 +199,7 @@ class StepFailed(msgspec.Struct, frozen=True):
     code: int = 0
 
 
-class BuildWarning(msgspec.Struct, frozen=True):
+class BuildWarning(msgspec.Struct, frozen=True, tag="Warned"):
     """A warning about the Dockerfile. `line` is 1-based, or 0 if no line applies."""
 
     message: str

@@ -52,7 +52,7 @@ async def unpack_context(body: AsyncIterator[bytes], directory: Path, helpers: H
         raise InvalidArgument("build context is empty: send a tar archive that contains a Dockerfile")
     if not detect_compression(head) and not _is_tar(head):
         return await _read_bare_dockerfile(head, body)
-    await helpers.run("unpack", prepend_bytes(head, body), directory=str(directory), max_bytes=max_size)
+    await helpers.run("unpack", prepend_bytes(head, body), folder=str(directory), max_bytes=max_size)
     return None
 
 

@@ -26,7 +26,7 @@ async def update_mirror(
     helpers: HelperPool, directory: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
 ) -> BuildContext:
     """Update `directory` from a transfer (see context_transfer.py). Raises ContentsMissing, InvalidArgument, TooLarge, NoSpace."""
-    result = await helpers.run("mirror", transfer, directory=str(directory), client=client, now=time.time_ns())
+    result = await helpers.run("mirror", transfer, folder=str(directory), client=client, now=time.time_ns())
     if "wanted" in result:
         raise ContentsMissing(result["wanted"])
     return BuildContext(directory=Path(result["files"]), identity=result["identity"])

@@ -184,7 +184,7 @@ class BuildCache:
                 for mount in mounts:
                     job = "mirrored" if mount.kind == LOCAL_SOURCE_KIND else "usage"
                     directory = str(self._components.caches.data_dir(mount.name))
-                    await self._components.caches.record_size(mount.name, helpers.run(job, directory=directory))
+                    await self._components.caches.record_size(mount.name, helpers.run(job, folder=directory))
         await self._components.snapshots.flush(sizes)
         limit = self._size_limit()
         if sum(row.size for row in self.list_records() if not row.shared) > limit:
@@ -192,9 +192,7 @@ class BuildCache:
 
     async def _measure_snapshot(self, helpers: HelperPool, snapshot: Snapshot, sizes: dict[str, int]) -> None:
         try:
-            sizes[snapshot.id] = await helpers.run(
-                "usage", directory=str(self._components.layout.diff_dir(snapshot.id))
-            )
+            sizes[snapshot.id] = await helpers.run("usage", folder=str(self._components.layout.diff_dir(snapshot.id)))
         except ShoalError:
             if snapshot.id in self._components.snapshots and self._components.snapshots[snapshot.id].link:
                 raise
