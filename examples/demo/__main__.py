@@ -32,7 +32,7 @@ def main() -> int:
         print_heading("This machine cannot host three nodes, so the single-node demo runs instead")
         explain(f"Reason: {error}")
         set_stop_handler(signal.SIG_DFL)
-        os.execv(SINGLE_NODE_DEMO, [SINGLE_NODE_DEMO])
+        os.execl(SINGLE_NODE_DEMO, SINGLE_NODE_DEMO)
     except (LabError, OSError) as error:
         print(f"\nThe demo failed: {error}", file=sys.stderr)
         return 1
