@@ -9,20 +9,20 @@ const docker = new Docker();
 const SLEEP = ['sleep', '100000'];
 
 /** Collects stdout and stderr from a multiplexed stream until it ends. */
-async function outputs(stream) {
+async function collectOutput(stream) {
   const [out, err] = [new PassThrough(), new PassThrough()];
   docker.modem.demuxStream(stream, out, err);
-  stream.on('end', () => [out, err].forEach((one) => one.end()));
+  stream.on('end', () => [out, err].forEach((pipe) => pipe.end()));
   return Promise.all([text(out), text(err)]);
 }
 
-function followed(stream) {
+function collectProgress(stream) {
   return new Promise((resolve, reject) => {
     docker.modem.followProgress(stream, (error, lines) => (error ? reject(error) : resolve(lines)));
   });
 }
 
-test('run gives the output and the exit code', async () => {
+test('run returns the output and the exit code', async () => {
   const out = new PassThrough();
   const [result, container] = await docker.run('busybox', ['sh', '-c', 'echo hello; exit 3'], out);
   assert.equal(result.StatusCode, 3);
@@ -31,16 +31,16 @@ test('run gives the output and the exit code', async () => {
   assert.equal((await text(out)).trim(), 'hello');
 });
 
-test('run takes separate outputs', async () => {
+test('run separates stdout and stderr', async () => {
   const [out, err] = [new PassThrough(), new PassThrough()];
   const command = ['sh', '-c', 'echo out; echo err >&2'];
   const [result] = await docker.run('busybox', command, [out, err], { Tty: false, HostConfig: { AutoRemove: true } });
   assert.equal(result.StatusCode, 0);
-  [out, err].forEach((one) => one.end());
+  [out, err].forEach((pipe) => pipe.end());
   assert.deepEqual(await Promise.all([text(out), text(err)]), ['out\n', 'err\n']);
 });
 
-test('a container through its life', async () => {
+test('container lifecycle operations succeed', async () => {
   const options = { name: 'rode', platform: 'linux/amd64', Image: 'busybox', Cmd: SLEEP, Labels: { a: 'b' } };
   const container = await docker.createContainer(options);
   await container.start();
@@ -50,9 +50,9 @@ test('a container through its life', async () => {
 
   const exec = await container.exec({ Cmd: ['cat'], AttachStdin: true, AttachStdout: true, AttachStderr: true });
   const stream = await exec.start({ hijack: true, stdin: true });
-  const answer = outputs(stream);
+  const output = collectOutput(stream);
   stream.end('typed\n');
-  assert.deepEqual(await answer, ['typed\n', '']);
+  assert.deepEqual(await output, ['typed\n', '']);
   assert.equal((await exec.inspect()).ExitCode, 0);
 
   assert.ok((await container.stats({ stream: false })).memory_stats.usage > 0);
@@ -70,14 +70,14 @@ test('a container through its life', async () => {
   await assert.rejects(container.inspect(), { statusCode: 404 });
 });
 
-test('attach, logs and files', async () => {
+test('attach, logs and archive downloads return container data', async () => {
   const options = { Image: 'busybox', Cmd: ['cat'], OpenStdin: true, StdinOnce: true, AttachStdin: true };
   const container = await docker.createContainer(options);
   const stream = await container.attach({ stream: true, stdin: true, stdout: true, stderr: true, hijack: true });
-  const answer = outputs(stream);
+  const output = collectOutput(stream);
   await container.start();
   stream.end('through\n');
-  assert.deepEqual(await answer, ['through\n', '']);
+  assert.deepEqual(await output, ['through\n', '']);
   await container.wait();
   assert.match((await container.logs({ stdout: true, stderr: true })).toString(), /through\n$/);
   assert.ok((await text(await container.getArchive({ path: '/bin/busybox' }))).includes('busybox'));
@@ -86,19 +86,19 @@ test('attach, logs and files', async () => {
 
 test('images are built, tagged, listed and saved', async () => {
   const built = await docker.buildImage({ context: '.', src: ['Dockerfile'] }, { t: 'built:1' });
-  const lines = await followed(built);
+  const lines = await collectProgress(built);
   assert.ok(lines.some((line) => /Successfully tagged built:1/.test(line.stream ?? '')));
   const image = docker.getImage('built:1');
   await image.tag({ repo: 'built', tag: '2' });
   const [row] = await docker.listImages({ filters: { reference: ['built'] } });
   assert.deepEqual(row.RepoTags.sort(), ['built:1', 'built:2']);
   assert.equal((await image.inspect()).Config.Labels.by, 'dockerode');
-  await followed(await docker.loadImage(await image.get()));
+  await collectProgress(await docker.loadImage(await image.get()));
   await docker.getImage('built:2').remove();
   await image.remove();
 });
 
-test('BuildKit builds, and tells its steps', async () => {
+test('BuildKit builds report their steps', async () => {
   const built = await docker.buildImage({ context: '.', src: ['Dockerfile'] }, { t: 'built:3', version: '2' });
   const lines = await new Promise((resolve, reject) => {
     docker.followProgress(built, (error, all) => (error ? reject(error) : resolve(all)));
@@ -109,12 +109,12 @@ test('BuildKit builds, and tells its steps', async () => {
   await image.remove();
 });
 
-test('a pull that fails says why', async () => {
-  const failing = docker.pull('localhost:9/nope').then(followed);
-  await assert.rejects(failing, /cannot be reached/);
+test('a failed pull reports the cause', async () => {
+  const failing = docker.pull('localhost:9/nope').then(collectProgress);
+  await assert.rejects(failing, /is unreachable/);
 });
 
-test('networks, volumes and events', async () => {
+test('networks and volumes are created and removed, and emit events', async () => {
   const events = await docker.getEvents({ filters: { type: ['volume'], event: ['create'] } });
   const first = new Promise((resolve) => events.once('data', (line) => resolve(JSON.parse(line))));
   const volume = await docker.createVolume({ Name: 'rode', Labels: { a: 'b' } });
@@ -132,7 +132,7 @@ test('networks, volumes and events', async () => {
   assert.deepEqual((await docker.listVolumes()).Volumes, []);
 });
 
-test('a service', async () => {
+test('a service is created, updated and removed', async () => {
   const TaskTemplate = { ContainerSpec: { Image: 'busybox', Command: SLEEP } };
   const spec = { Name: 'rode', TaskTemplate, Mode: { Replicated: { Replicas: 1 } } };
   const service = await docker.createService(spec);
@@ -142,7 +142,7 @@ test('a service', async () => {
   await service.remove();
 });
 
-test('the daemon tells of itself', async () => {
+test('system endpoints return daemon information', async () => {
   assert.equal((await docker.ping()).toString(), 'OK');
   assert.ok((await docker.version()).ApiVersion);
   assert.ok((await docker.info()).ID);

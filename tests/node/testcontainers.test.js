@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { GenericContainer, Network, Wait } from 'testcontainers';
 
-test('a container serves, is reached by name and takes commands', async () => {
+test('a container serves HTTP, resolves by alias and runs exec commands', async () => {
   const network = await new Network().start();
   const web = await new GenericContainer('busybox')
     .withNetwork(network)
@@ -13,8 +13,8 @@ test('a container serves, is reached by name and takes commands', async () => {
     .withCommand(['httpd', '-f', '-h', '/www'])
     .withWaitStrategy(Wait.forHttp('/', 80))
     .start();
-  const answer = await fetch(`http://${web.getHost()}:${web.getMappedPort(80)}/`);
-  assert.equal(await answer.text(), 'served');
+  const response = await fetch(`http://${web.getHost()}:${web.getMappedPort(80)}/`);
+  assert.equal(await response.text(), 'served');
   assert.equal((await web.exec(['cat', '/www/index.html'])).output, 'served');
   const client = await new GenericContainer('busybox')
     .withNetwork(network)
