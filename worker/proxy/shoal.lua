@@ -2,30 +2,30 @@
 -- waiting for a task to start, and size limits for bodies without Content-Length. Loaded only if a route needs one.
 
 local ITOA64 = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
-local ORDER = {{0, 6, 12}, {1, 7, 13}, {2, 8, 14}, {3, 9, 15}, {4, 10, 5}}
+local APR1_BYTE_ORDER = {{0, 6, 12}, {1, 7, 13}, {2, 8, 14}, {3, 9, 15}, {4, 10, 5}}
 
-local function digits(value, count)
-  local found = {}
+local function encode_itoa64(value, count)
+  local characters = {}
   for n = 1, count do
-    found[n] = ITOA64:sub((value & 63) + 1, (value & 63) + 1)
+    characters[n] = ITOA64:sub((value & 63) + 1, (value & 63) + 1)
     value = value >> 6
   end
-  return table.concat(found)
+  return table.concat(characters)
 end
 
 -- Computes Apache's MD5-based password hash (apr1), the htpasswd default.
-local function apr1(md5, password, salt)
-  local other = md5(password .. salt .. password)
+local function hash_apr1(md5, password, salt)
+  local alternate = md5(password .. salt .. password)
   local text = password .. "$apr1$" .. salt
-  local left = #password
-  while left > 0 do
-    text = text .. other:sub(1, math.min(16, left))
-    left = left - 16
+  local remaining = #password
+  while remaining > 0 do
+    text = text .. alternate:sub(1, math.min(16, remaining))
+    remaining = remaining - 16
   end
-  left = #password
-  while left > 0 do
-    text = text .. (left & 1 == 1 and "\0" or password:sub(1, 1))
-    left = left >> 1
+  remaining = #password
+  while remaining > 0 do
+    text = text .. (remaining & 1 == 1 and "\0" or password:sub(1, 1))
+    remaining = remaining >> 1
   end
   local final = md5(text)
   for n = 0, 999 do
@@ -34,78 +34,81 @@ local function apr1(md5, password, salt)
     if n % 7 ~= 0 then text = text .. password end
     final = md5(text .. ((n & 1 == 1) and final or password))
   end
-  local found = {}
-  for n, places in ipairs(ORDER) do
+  local groups = {}
+  for n, offsets in ipairs(APR1_BYTE_ORDER) do
     local value = 0
-    for _, place in ipairs(places) do value = value << 8 | final:byte(place + 1) end
-    found[n] = digits(value, 4)
+    for _, offset in ipairs(offsets) do value = value << 8 | final:byte(offset + 1) end
+    groups[n] = encode_itoa64(value, 4)
   end
-  return "$apr1$" .. salt .. "$" .. table.concat(found) .. digits(final:byte(12), 2)
+  return "$apr1$" .. salt .. "$" .. table.concat(groups) .. encode_itoa64(final:byte(12), 2)
 end
 
 -- Credentials from files of NAME:HASH lines. They are read once, before HAProxy drops its privileges.
-local accounts = {}
+local userlists = {}
 
-local function read(id)
-  local known = {}
+local function load_userlist(id)
+  local hashes = {}
   for line in io.lines("accounts/" .. id) do
     local name, hash = line:match("^([^:]*):(.*)$")
-    if name then known[name] = hash end
+    if name then hashes[name] = hash end
   end
-  accounts[id] = known
+  userlists[id] = hashes
 end
 
-for id in io.lines("accounts/list") do read(id) end
+for id in io.lines("accounts/list") do load_userlist(id) end
 
 core.register_fetches("account", function(txn, id)
-  local given = txn.sf:req_hdr("authorization"):match("^[Bb][Aa][Ss][Ii][Cc] +(.+)$")
-  local name, password = txn.sc:b64dec(given or ""):match("^([^:]*):(.*)$")
-  local hash = accounts[id][name or ""]
+  local encoded = txn.sf:req_hdr("authorization"):match("^[Bb][Aa][Ss][Ii][Cc] +(.+)$")
+  local name, password = txn.sc:b64dec(encoded or ""):match("^([^:]*):(.*)$")
+  local hash = userlists[id][name or ""]
   if not hash then return false end
   local salt = hash:match("^%$apr1%$([^$]*)%$")
   if salt then
-    return apr1(function(text) return txn.c:digest(text, "md5") end, password, salt) == hash
+    return hash_apr1(function(text) return txn.c:digest(text, "md5") end, password, salt) == hash
   end
   return hash:sub(1, 5) == "{SHA}" and "{SHA}" .. txn.sc:base64(txn.c:sha1(password)) == hash
 end)
 
 -- Returns whether a header carries the user's identity. Only the authentication service is allowed to set these.
-local function is_identity(name)
+local function is_identity_header(name)
   return name:find("^remote%-") or name:find("^x%-auth%-request%-") or name:find("^x%-authentik%-") or name:find("^x%-webauth%-")
     or name:find("^x%-forwarded%-user") or name:find("^x%-forwarded%-groups") or name:find("^x%-forwarded%-email")
     or name:find("^x%-forwarded%-preferred%-username")
 end
 
-local NOT_ASKED = {
+-- Headers that are not copied to the authentication request, and from its response to the client.
+local SKIPPED_REQUEST_HEADERS = {
   ["host"] = true, ["connection"] = true, ["upgrade"] = true, ["content-length"] = true, ["transfer-encoding"] = true, ["te"] = true,
   ["expect"] = true, ["keep-alive"] = true, ["accept-encoding"] = true, ["trailer"] = true,
 }
-local NOT_TOLD = { ["connection"] = true, ["content-length"] = true, ["transfer-encoding"] = true, ["keep-alive"] = true }
+local SKIPPED_RESPONSE_HEADERS = {
+  ["connection"] = true, ["content-length"] = true, ["transfer-encoding"] = true, ["keep-alive"] = true,
+}
 
--- Asks the authentication service at `url` to authorize the request, and relays a denial to the client.
--- `way` is the internal socket to connect through if this proxy serves that host, and "-" otherwise.
-core.register_action("login", { "http-req" }, function(txn, url, way)
-  local asked = {}
+-- Calls the authentication service at `url` to authorize the request, and relays a denial to the client.
+-- `socket` is the internal socket to connect through if this proxy serves that host, and "-" otherwise.
+core.register_action("login", { "http-req" }, function(txn, url, socket)
+  local auth_headers = {}
   for name, values in pairs(txn.http:req_get_headers()) do
-    if is_identity(name) then
+    if is_identity_header(name) then
       txn.http:req_del_header(name)
-    elseif not NOT_ASKED[name] and not name:find("^sec%-websocket") then
-      asked[name] = {}
-      for n, value in pairs(values) do asked[name][n + 1] = value end
+    elseif not SKIPPED_REQUEST_HEADERS[name] and not name:find("^sec%-websocket") then
+      auth_headers[name] = {}
+      for n, value in pairs(values) do auth_headers[name][n + 1] = value end
     end
   end
   local scheme, host, uri = txn:get_var("txn.scheme"), txn.sf:req_hdr("host"), txn.sf:pathq()
-  asked["x-forwarded-method"] = { txn.sf:method() }
-  asked["x-forwarded-uri"] = { uri }
-  asked["x-original-method"] = { txn.sf:method() }
-  asked["x-original-url"] = { scheme .. "://" .. host .. uri }
-  local request = { url = url, headers = asked, timeout = 10000 }
-  if way ~= "-" then request.dst = way end
-  local answer = core.httpclient():get(request)
-  local status = answer and answer.status or 0
+  auth_headers["x-forwarded-method"] = { txn.sf:method() }
+  auth_headers["x-forwarded-uri"] = { uri }
+  auth_headers["x-original-method"] = { txn.sf:method() }
+  auth_headers["x-original-url"] = { scheme .. "://" .. host .. uri }
+  local request = { url = url, headers = auth_headers, timeout = 10000 }
+  if socket ~= "-" then request.dst = socket end
+  local response = core.httpclient():get(request)
+  local status = response and response.status or 0
   if status >= 200 and status < 300 then
-    for name, values in pairs(answer.headers) do
-      if is_identity(name) then
+    for name, values in pairs(response.headers) do
+      if is_identity_header(name) then
         for _, value in pairs(values) do txn.http:req_add_header(name, value) end
       end
     end
@@ -113,12 +116,12 @@ core.register_action("login", { "http-req" }, function(txn, url, way)
   end
   local reply = txn:reply()
   reply:set_status(status >= 300 and status or 503)
-  for name, values in pairs(status >= 300 and answer.headers or {}) do
-    if not NOT_TOLD[name] then
+  for name, values in pairs(status >= 300 and response.headers or {}) do
+    if not SKIPPED_RESPONSE_HEADERS[name] then
       for _, value in pairs(values) do reply:add_header(name, value) end
     end
   end
-  reply:set_body(status >= 300 and answer.body or "The service for signing in does not answer.\n")
+  reply:set_body(status >= 300 and response.body or "The authentication service is unavailable.\n")
   txn:done(reply)
 end, 2)
 
@@ -131,16 +134,16 @@ core.register_action("wait", { "http-req" }, function(txn, backend)
 end, 1)
 
 -- Drain the body before responding with 413, because HTTP/2 clients miss an earlier response. Read at most this many bytes.
-local PATIENCE = 16 << 20
+local MAX_DRAIN_BYTES = 16 << 20
 
 core.register_service("too_large", "http", function(applet)
-  local left = PATIENCE
-  while left > 0 do
-    local part = applet:receive(math.min(left, 65536))
-    if #part == 0 then break end
-    left = left - #part
+  local remaining = MAX_DRAIN_BYTES
+  while remaining > 0 do
+    local chunk = applet:receive(math.min(remaining, 65536))
+    if #chunk == 0 then break end
+    remaining = remaining - #chunk
   end
-  local text = "The request is larger than this address takes.\n"
+  local text = "The request body exceeds the size limit for this route.\n"
   applet:set_status(413)
   applet:add_header("content-type", "text/plain")
   applet:add_header("content-length", #text)
@@ -157,8 +160,8 @@ function Limit:new()
 end
 
 function Limit:start_analyze(txn, channel)
-  local untold = txn.sf:req_hdr("content-length") == ""
-  if untold and not channel:is_resp() then filter.register_data_filter(self, channel) end
+  local has_no_length = txn.sf:req_hdr("content-length") == ""
+  if has_no_length and not channel:is_resp() then filter.register_data_filter(self, channel) end
 end
 
 function Limit:http_payload(txn, message)
