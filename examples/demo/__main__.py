@@ -43,7 +43,7 @@ def main() -> int:
 def run_cluster_demo(folder: Folder) -> None:
     """Create the lab, run the demo, and remove the lab however the demo ends."""
     print_heading("Shoal demo: a website survives the loss of its server")
-    explain("This takes about two minutes. Ctrl-C stops the demo and removes everything.")
+    explain("This takes one to two minutes. Ctrl-C stops the demo and removes everything.")
     try:
         FailoverDemo(boot_lab(folder)).run()
         print_heading("Clean up")
