@@ -8,7 +8,7 @@ x-service: &service
         i=$$((i + 1))
         head -c $${WORK:-20000} /dev/urandom | md5sum >/dev/null
         echo "{\"level\":\"info\",\"message\":\"request served\",\"status\":200,\"duration_ms\":$$((i % 90 + 4)),\"path\":\"/basket/$$i\"}"
-        [ $$((i % 9)) = 0 ] && echo "{\"level\":\"warn\",\"message\":\"slow answer of the database\",\"duration_ms\":$$((i + 900))}"
+        [ $$((i % 9)) = 0 ] && echo "{\"level\":\"warn\",\"message\":\"slow database query\",\"duration_ms\":$$((i + 900))}"
         sleep 4 & wait $$!
       done
 
@@ -16,7 +16,7 @@ services:
   web:
     <<: *service
     image: registry.example/shop/web:4.12.0
-    ports: ["80:8080"]
+    ports: ["8080:8080"]
     environment: {API: "http://api:8080", WORK: "400000"}
     networks: [front]
     healthcheck: {test: "true", interval: 30s}
