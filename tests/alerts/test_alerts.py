@@ -30,8 +30,8 @@ def made() -> Iterator[ClusterLab]:
 def watch(made: ClusterLab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
     nodes = {host.name: lambda host=host: Path(host.url.removeprefix("unix://")) for host in made.hosts}
     with prometheus(tmp_path_factory.mktemp("prometheus"), {"shoal": nodes}) as started:
-        until(lambda: len(started.ask("query?query=up==1")["result"]) == 4, "all nodes are read")
-        until(lambda: not started.firing(), "nothing is wrong")
+        until(lambda: len(started.ask("query?query=up==1")["result"]) == 4, "all nodes are scraped")
+        until(lambda: not started.firing(), "no alert is firing")
         yield started
 
 
@@ -53,7 +53,11 @@ def test_alerts_fire_for_failed_job_and_missing_autoscale_metric(made: ClusterLa
     manager.shoal(*create, "--name", "mail", "--autoscale", rule, "--stop-signal", "KILL", "busybox", "sleep", "100000")
     watch.until_fires("ShoalJobFailed", service="backup")
     manager.shoal("service", "update", "--detach", "--args", "true", "backup")
-    until(lambda: all(one["alertname"] != "ShoalJobFailed" for one in watch.firing()), "a good run ends it", timeout=90)
+    until(
+        lambda: all(one["alertname"] != "ShoalJobFailed" for one in watch.firing()),
+        "a successful run resolves the alert",
+        timeout=90,
+    )
     watch.until_fires("ShoalLoadUnknown", service="mail")
     manager.docker("service", "rm", "backup", "mail")
 

@@ -32,4 +32,4 @@ def test_playbooks(tmp_path: Path) -> None:
         assert count_playbook_changes("up.yml") == 10
         assert count_playbook_changes("up.yml") == 0
         assert count_playbook_changes("down.yml") == 9
-        until(lambda: shoald.docker("ps", "-aq") == "", "the task of the removed service has ended, too")
+        until(lambda: shoald.docker("ps", "-aq") == "", "the removed service's container is removed too")

@@ -11,19 +11,26 @@ from tests.chaos.run import run_chaos
 
 def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.chaos", description=__doc__)
-    parser.add_argument("--seed", type=int, default=1, help="which faults; the same seed means the same ones")
-    parser.add_argument("--minutes", type=float, default=1.0, help="how long a seed's faults last")
-    parser.add_argument("--seeds", type=int, default=1, help="how many seeds, one after another")
-    parser.add_argument("--workers", type=int, default=0, help="how many people deploy, build, push, pull, … meanwhile")
-    parser.add_argument("--logs", type=Path, help="folder of the logs of seeds that fail (default: a new one)")
+    parser.add_argument("--seed", type=int, default=1, help="first seed; the same seed always yields the same faults")
+    parser.add_argument("--minutes", type=float, default=1.0, help="duration of fault injection per seed")
+    parser.add_argument("--seeds", type=int, default=1, help="number of consecutive seeds to run")
+    parser.add_argument(
+        "--workers",
+        type=int,
+        default=0,
+        help="number of simulated users that deploy, build, push and pull during the run",
+    )
+    parser.add_argument(
+        "--logs", type=Path, help="directory for the logs of failed seeds (default: a new temporary directory)"
+    )
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # so that the lab is torn down
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated by a signal"))  # so that the lab is torn down
     failed = []
     logs = given.logs or Path(tempfile.mkdtemp(prefix="shoal-chaos-"))
     for seed in range(given.seed, given.seed + given.seeds):
         try:
             run_chaos(seed, given.minutes * 60, logs / f"seed-{seed}", workers=given.workers)
-        except Exception as error:  # noqa: BLE001 - the next seed may tell something else
+        except Exception as error:  # noqa: BLE001 - the remaining seeds may find other failures
             print(f"seed {seed}: {error}", file=sys.stderr)
             failed.append(seed)
     if not failed and given.logs is None:

@@ -123,7 +123,7 @@ class OperationLog:
 
 
 class Client:
-    """Issues random operations, and calls `sight` with every object that it reads and the read's start and end times."""
+    """Issues random operations, and calls `on_read` with every object that it reads and the read's start and end times."""
 
     def __init__(
         self,
@@ -154,7 +154,7 @@ class Client:
         seen = self.read(self._rng.choice(self._managers), kind, key)
         manager = self._rng.choice(self._managers)
         if isinstance(seen, OutcomeUnknown):
-            self.outcomes["not seen"] += 1
+            self.outcomes["read failed"] += 1
             return
         what = self._rng.random()
         if seen is None:

@@ -15,7 +15,7 @@ ProgressLogger = Callable[[str], None]
 
 
 class FaultInjector:
-    """Injects and reverts faults, reporting scheduled steps through `say`."""
+    """Injects and reverts faults, reporting scheduled steps through `log_progress`."""
 
     def __init__(self, lab: Lab, say: ProgressLogger) -> None:
         self._lab = lab

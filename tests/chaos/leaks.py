@@ -35,6 +35,6 @@ def unexpected_errors(host: Host) -> list[str]:
     found = [
         line for line in lines if "Traceback" in line or '"level": "error"' in line or '"level": "critical"' in line
     ]
-    killed = [line for line in found if "the manager ended" in line and '"code": -9' in line]
-    own = ("No space left on device", "the other nodes look for this node at another address")
+    killed = [line for line in found if "manager exited, restarting" in line and '"code": -9' in line]
+    own = ("No space left on device", "advertised address is not assigned to this host")
     return [line for line in found if line not in killed and not any(text in line for text in own)]

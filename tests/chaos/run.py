@@ -95,7 +95,7 @@ class _ChaosRun:
         cluster.until_running("first", len(self._made.hosts))
         cluster.ask("service", "rm", "first")
         for host in self._made.hosts:
-            cluster.until(lambda at=host: not container_ids(at), f"no container is left on {host.name}")  # type: ignore[misc]
+            cluster.until(lambda at=host: not container_ids(at), f"all containers on {host.name} are removed")  # type: ignore[misc]
         return {host.name: list_resources(host) for host in self._made.hosts}
 
     @contextlib.contextmanager
@@ -121,11 +121,11 @@ class _ChaosRun:
             for work in works:
                 work.result()
         total = sum((Counter(client.outcomes) for client in clients), Counter[str]())
-        self._say(f"writes: {dict(total)}, looks: {self._watcher.looks}, versions seen: {self._versions.count}")
+        self._say(f"writes: {dict(total)}, polls: {self._watcher.looks}, versions seen: {self._versions.count}")
         for worker in self._workers:
             self._say(f"work: {dict(sorted(worker.outcomes.items()))}")
             for kind, error in worker.failures.items():
-                self._say(f"{kind} failed at last: {error}")
+                self._say(f"last {kind} error: {error}")
 
     def _settle(self, healed: float) -> None:
         """Wait until every node is ready and every service has converged."""
@@ -135,7 +135,7 @@ class _ChaosRun:
             return max(1.0, CONVERGENCE_TIMEOUT - (time.monotonic() - healed) / load_factor())
 
         cluster.until_ready(timeout=remaining_timeout())
-        self._say(f"all nodes are ready {time.monotonic() - healed:.1f} s after the heal")
+        self._say(f"all nodes are ready {time.monotonic() - healed:.1f} s after recovery")
         last: list[str] = []
 
         def has_converged() -> bool:
@@ -143,13 +143,13 @@ class _ChaosRun:
             return not last
 
         try:
-            cluster.until(has_converged, "every service is as wanted", timeout=remaining_timeout())
+            cluster.until(has_converged, "every service has converged", timeout=remaining_timeout())
         except LabError as error:
             raise AssertionError(f"{error}\n" + "\n".join(last)) from None
-        self._say(f"all services are as wanted {time.monotonic() - healed:.1f} s after the heal")
+        self._say(f"all services converged {time.monotonic() - healed:.1f} s after recovery")
         for host in self._made.hosts:
-            cluster.until(lambda at=host: not self._surplus(at), f"{host.name} runs what it should, and nothing else")  # type: ignore[misc]
-        self._say(f"all duplicates have ended {time.monotonic() - healed:.1f} s after the heal")
+            cluster.until(lambda at=host: not self._surplus(at), f"{host.name} runs exactly its assigned tasks")  # type: ignore[misc]
+        self._say(f"all duplicate containers stopped {time.monotonic() - healed:.1f} s after recovery")
 
     def _unsettled(self) -> list[str]:
         """Return the differences from the desired state that each manager reports."""
@@ -169,7 +169,9 @@ class _ChaosRun:
                     states = [
                         (t["Slot"], t["DesiredState"], t["Status"]["State"], t["Status"].get("Err")) for t in mine
                     ]
-                    found.append(f"{manager.name}: {service['Spec']['Name']} wants {wanted} tasks, has {states}")
+                    found.append(
+                        f"{manager.name}: {service['Spec']['Name']} should have {wanted} tasks, but has {states}"
+                    )
             found += slot_violations(services, tasks)
         return found
 
@@ -190,7 +192,7 @@ class _ChaosRun:
         for key in self._record.operations():
             for manager in self._made.managers:
                 found = reader.read(manager, key.partition("-")[0], key)
-                assert not isinstance(found, OutcomeUnknown), f"{manager.name} does not answer: {found}"
+                assert not isinstance(found, OutcomeUnknown), f"{manager.name} does not respond: {found}"
         wrong = [*self._versions.wrong, *self._watcher.wrong, *self._watcher.leaders.wrong]
         for key, operations in self._record.operations().items():
             if (beginning := find_violation(operations)) is not None:
@@ -198,11 +200,11 @@ class _ChaosRun:
         wrong += [f"{host.name}: {line}" for host in self._made.hosts for line in unexpected_errors(host)]
         wrong += [f"hung: {line}" for worker in self._workers for line in worker.hung]
         assert not wrong, "\n".join(wrong[:10])
-        assert self._watcher.looks, "the watcher has seen nothing"
-        assert self._watcher.leaders.by_term, "the watcher has seen no leader"
+        assert self._watcher.looks, "the watcher completed no poll"
+        assert self._watcher.leaders.by_term, "the watcher observed no leader"
         terms = ", ".join(f"{term}: {leader}" for term, leader in sorted(self._watcher.leaders.by_term.items()))
         self._say(f"leaders by term: {terms}")
-        self._say(f"{sum(map(len, self._record.operations().values()))} operations have an order")
+        self._say(f"{sum(map(len, self._record.operations().values()))} operations are linearizable")
 
     def _clean(self, before: dict[str, set[str]]) -> None:
         """Remove all services and secrets, and check that no host has resources beyond its baseline."""
@@ -229,7 +231,7 @@ class _ChaosRun:
 def _format_violation(key: str, operations: list[Operation], beginning: list[Operation]) -> str:
     """Format a non-linearizable history, marking its longest linearizable prefix."""
     first = min(operation.begun for operation in operations)
-    lines = [f"{key}: no order explains what clients were told; the longest one takes those marked"]
+    lines = [f"{key}: the history is not linearizable; * marks the longest linearizable prefix"]
     for o in sorted(operations, key=lambda o: o.begun):
         taken = "*" if o in beginning else " "
         of = f" of {o.of}" if o.of else ""

@@ -25,10 +25,10 @@ MemorySamples = dict[str, list[tuple[float, float]]]  # daemon → (minutes sinc
 
 def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.chaos.steady", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=30.0, help="how long people work")
-    parser.add_argument("--workers", type=int, default=2, help="how many")
+    parser.add_argument("--minutes", type=float, default=30.0, help="duration of the workload")
+    parser.add_argument("--workers", type=int, default=2, help="number of simulated users")
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # so that the lab is torn down
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated by a signal"))  # so that the lab is torn down
     with lab(managers=1, workers=1) as made:
         made.cluster.ask("swarm", "update", "--snapshot-interval", SNAPSHOT_INTERVAL)
         workers = [SimulatedUser(number, made.hosts) for number in range(given.workers)]
@@ -39,7 +39,7 @@ def main() -> int:
             print("work:", dict(sorted(worker.outcomes.items())))
     grown = [line for daemon, values in memory.items() if (line := describe_growth(daemon, values))]
     wrong = [*grown, *(line for worker in workers for line in worker.hung)]
-    print("\n".join(wrong) or "no daemon has grown")
+    print("\n".join(wrong) or "no daemon's memory has grown")
     return bool(wrong)
 
 

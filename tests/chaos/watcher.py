@@ -20,7 +20,7 @@ POLL_INTERVAL = 0.7
 
 
 class VersionChecker:
-    """Checks the observed versions of objects and collects violations in `wrong`. Thread-safe."""
+    """Checks the observed versions of objects and collects failures in `violations`. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -47,7 +47,7 @@ class VersionChecker:
 
 
 class LeaderChecker:
-    """Tracks the leader of each term from the managers' metrics and collects violations in `wrong`."""
+    """Tracks the leader of each term from the managers' metrics and collects failures in `violations`."""
 
     def __init__(self) -> None:
         self.by_term: dict[int, str] = {}
@@ -110,7 +110,7 @@ class InvariantWatcher:
         order = TaskState(state).order
         before, was, at = self._states.get(task["ID"], (0, "new", ""))
         if order < before:
-            self.wrong.append(f"task {task['ID']} went back from {was} to {state}")
+            self.wrong.append(f"task {task['ID']} regressed from {was} to {state}")
         if at and node != at:
             self.wrong.append(f"task {task['ID']} moved from {at} to {node}")
         self._states[task["ID"]] = (order, state, node)
@@ -118,7 +118,7 @@ class InvariantWatcher:
 
 def _persisted_status(status: dict[str, Any]) -> dict[str, Any]:
     """Return the status without an error that includes the next retry time, which managers add at read time."""
-    added = "; next try at " in str(status.get("Err", ""))
+    added = "; retrying at " in str(status.get("Err", ""))
     return {key: value for key, value in status.items() if not (added and key == "Err")}
 
 

@@ -79,9 +79,9 @@ class SimulatedUser:
             return False
 
         try:
-            wait_for_condition(succeeds, f"one can {step.__name__}", timeout=60, every=0.5)
+            wait_for_condition(succeeds, f"{step.__name__} succeeds", timeout=60, every=0.5)
         except LabError as error:
-            raise LabError(f"{error}; the last attempt: {said}") from None
+            raise LabError(f"{error}; last error: {said}") from None
 
     def _steps(self) -> list[Callable[[], None]]:
         return [self.deploy, self.build, self.push, self.pull, self.execute, self.follow]
@@ -116,7 +116,7 @@ class SimulatedUser:
         command = ("exec", self._rng.choice(found)) if found else ("run", "--rm", "busybox")
         said = host.docker(*command, "echo", "hello", timeout=_command_timeout())
         if said != "hello\n":
-            raise LabError(f"{host.name} said {said!r} for hello")
+            raise LabError(f"exec on {host.name} printed {said!r} instead of hello")
 
     def follow(self) -> None:
         host = self._rng.choice(self._managers)

@@ -107,7 +107,7 @@ def test_http01_challenge_issues_certificate(account: AcmeAccount) -> None:
 
 def test_wildcard_names_require_dns01_challenge(account: AcmeAccount, server: Pebble) -> None:
     order = acme_client.create_order(account, ["*.example.com", "example.com"], acme_client.generate_key(), "")
-    with pytest.raises(AcmeError, match=r"\*\.example\.com can be proved by DNS alone"):
+    with pytest.raises(AcmeError, match=r"the CA offers no HTTP-01 challenge for \*\.example\.com"):
         acme_client.complete_order(account, order, None)
 
     def publish(records: object) -> None:
@@ -124,7 +124,7 @@ def test_failed_challenge_reports_hostname_and_reason(account: AcmeAccount, web:
     right, web.thumbprint = web.thumbprint, "another"
     try:
         order = acme_client.create_order(account, ["elsewhere.example.com"], acme_client.generate_key(), "")
-        with pytest.raises(AcmeError, match=r"elsewhere\.example\.com could not be proved: ") as refused:
+        with pytest.raises(AcmeError, match=r"ACME challenge failed for elsewhere\.example\.com: ") as refused:
             acme_client.complete_order(account, order, None)
         assert refused.value.failed_names == ["elsewhere.example.com"]
     finally:
@@ -133,7 +133,7 @@ def test_failed_challenge_reports_hostname_and_reason(account: AcmeAccount, web:
 
 def test_non_acme_server_gives_clear_error(account: AcmeAccount, web: ChallengeServer) -> None:
     lost = AcmeAccount(directory=f"http://127.0.0.1:{web.port}/dir", key=account.key)
-    with pytest.raises(AcmeError, match="the authority does not answer as it should"):
+    with pytest.raises(AcmeError, match="ACME request failed"):
         acme_client.register_account(lost, "", "", "")
 
 
@@ -190,7 +190,7 @@ async def test_new_leader_resumes_pending_order(
     def block_then_fail(*given: Any) -> str:
         """Simulate a leader that stops after creating the order and before completing the challenge."""
         held.wait()
-        raise AcmeError("this leader is gone")
+        raise AcmeError("this leader has stopped")
 
     async with configured_manager(server) as context:
         monkeypatch.setattr(acme_client, "complete_order", block_then_fail)
@@ -223,7 +223,7 @@ async def test_ca_error_is_recorded_and_retry_is_scheduled(
         await eventually(lambda: bool((one := stored_certificate(context)) and one.error))
         failed = stored_certificate(context)
         assert failed is not None
-        assert failed.error.startswith("shop.example.com could not be proved: ")
+        assert failed.error.startswith("ACME challenge failed for shop.example.com: ")
         assert failed.retry_at > context.store.view().now
 
 
@@ -280,7 +280,7 @@ def test_rfc2136_provider_sends_signed_updates() -> None:
     assert _DnsUpdateHandler.seen == [f'{name} 60 IN TXT "proof"', f'{name} 0 NONE TXT "proof"']
     with (
         challenge_publisher("rfc2136", {"wait": "0"}) as publish,
-        pytest.raises(AcmeError, match="rfc2136 needs the setting key"),
+        pytest.raises(AcmeError, match="rfc2136 requires the setting key"),
     ):
         publish([("_acme-challenge.a.example.com", "proof")])
 

@@ -21,7 +21,7 @@ PROFILE = "shortlived"
 
 
 class FakeAcmeServer(ThreadingHTTPServer):
-    """Suggests `renewal` as the renewal window, and records the queried certificate IDs and the orders in `asked`."""
+    """Suggests `renewal` as the renewal window, and records the queried certificate IDs and the orders in `received`."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
@@ -101,5 +101,5 @@ def test_order_includes_profile(server: FakeAcmeServer, account: AcmeAccount) ->
     for profile in ("", PROFILE):
         acme_client.create_order(account, ["shop.example.com"], acme_client.generate_key(), profile)
     assert [order.get("profile") for order in server.asked] == [None, PROFILE]
-    with pytest.raises(AcmeError, match="the authority refuses: there is no such profile"):
+    with pytest.raises(AcmeError, match="the CA rejected the request: there is no such profile"):
         acme_client.create_order(account, ["shop.example.com"], acme_client.generate_key(), "eternal")

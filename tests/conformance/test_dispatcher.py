@@ -124,7 +124,7 @@ async def test_hello_node_id_must_match_certificate(world: DispatcherHarness) ->
     world.sender = Sender("n2", "worker", "cluster")
     async with world.peer() as peer:
         await peer.send(wire.Hello(node_id="n1", description=NodeDescription(hostname="box")))
-        assert "the certificate is that of node n2, not of n1" in await peer.farewell()
+        assert "certificate belongs to node n2, not n1" in await peer.farewell()
     world.sender = Sender("n1", "worker", "cluster")
     async with world.peer() as peer:
         assert isinstance(await peer.hello("n1"), wire.Complete)
@@ -170,7 +170,7 @@ async def test_changes_are_batched(world: DispatcherHarness) -> None:
             assert isinstance(message, wire.Incremental)
             tasks |= message.changed.tasks.keys()
             messages += 1
-        assert messages <= 2 + (time.monotonic() - began) / MIN_ROUND_INTERVAL, "one in each round"
+        assert messages <= 2 + (time.monotonic() - began) / MIN_ROUND_INTERVAL, "at most one message per round"
 
 
 async def test_statuses_reach_the_store(world: DispatcherHarness) -> None:
@@ -190,7 +190,7 @@ async def test_long_task_error_is_truncated(world: DispatcherHarness) -> None:
         await peer.send(wire.StatusBatch(updates=[wire.TaskUpdate(task_id="t1", status=status)]))
         await eventually(lambda: world.store.view().find(Task, "state", "failed"))
         (failed,) = world.store.view().find(Task, "state", "failed")
-        assert failed.status.err == "x" * 8192 + "… (cut)"
+        assert failed.status.err == "x" * 8192 + "… (truncated)"
 
 
 async def test_report_updates_node_description(world: DispatcherHarness) -> None:
@@ -247,10 +247,10 @@ async def test_manager_without_quorum_closes_and_rejects_sessions(
     async with world.peer() as peer:
         await peer.hello()
         monkeypatch.setattr(world.store, "barrier", barrier)
-        assert await peer.farewell() == "this manager has lost the others: find another one"
+        assert await peer.farewell() == "this manager has lost contact with the quorum: connect to another manager"
     async with world.peer() as peer:
         await peer.send(wire.Hello(node_id="n1", description=NodeDescription()))
-        assert await peer.farewell() == "this manager has lost the others: find another one"
+        assert await peer.farewell() == "this manager has lost contact with the quorum: connect to another manager"
     monkeypatch.undo()
     await eventually(lambda: not world.dispatcher.readiness.unready_reason)
     async with world.peer() as peer:
@@ -263,7 +263,7 @@ async def test_heartbeat_timeout_closes_session_and_marks_node_down(world: Dispa
     await world.store.commit([Put(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
     async with world.peer() as peer:
         await peer.hello()
-        assert await peer.farewell() == "nothing was heard of the node"
+        assert await peer.farewell() == "heartbeat timeout"
     await eventually(lambda: {n.status.state for n in world.store.view().all(Node)} == {"down"})
 
 
@@ -271,7 +271,7 @@ async def test_stopping_manager_closes_sessions_with_reason(world: DispatcherHar
     async with world.peer() as peer:
         await peer.hello()
         await world.dispatcher.stop()
-        assert await peer.farewell() == "this manager stops"
+        assert await peer.farewell() == "this manager is shutting down"
 
 
 async def test_node_receives_membership_updates(world: DispatcherHarness) -> None:
@@ -299,24 +299,24 @@ async def test_unknown_nodes_and_invalid_messages_are_rejected_with_reason(world
         assert await peer.farewell() == "node nobody is not part of this cluster"
     async with world.peer() as peer:
         await peer.send(wire.Hello(node_id="n1", description=NodeDescription(), protocol=99))
-        assert await peer.farewell() == "the worker speaks protocol 99, this manager 1"
+        assert await peer.farewell() == "protocol version mismatch: the worker uses 99, this manager uses 1"
     async with world.peer() as peer:
         await peer.send(wire.Heartbeat())
-        assert await peer.farewell() == "a session begins with Hello, not Beat"
+        assert await peer.farewell() == "a session must start with a Hello message, not Heartbeat"
     large = NodeDescription(engine=EngineDescription(labels={"much": "x" * (1 << 20)}))
     async with world.peer() as peer:
         await peer.send(wire.Hello(node_id="n1", description=large))
-        assert "more than 262144: use fewer or shorter --labels for its daemon" in await peer.farewell()
+        assert "limit is 262144: start the daemon with fewer or shorter --labels" in await peer.farewell()
     async with world.peer() as peer:
         await peer.hello("n1")
         await peer.send(wire.DescriptionUpdate(description=large))
-        assert "the node's description takes" in await peer.farewell()
+        assert "node description is" in await peer.farewell()
     async with world.peer() as peer:
         await peer.socket.send_bytes(b"\x93garbage")
         assert (await peer.farewell()).startswith("invalid message")
     async with world.peer() as peer:
         await peer.socket.send_str("hello")
-        assert await peer.farewell() == "a session begins with a Hello in one binary message"
+        assert await peer.farewell() == "a session must start with a binary Hello message"
 
 
 async def test_invalid_message_closes_only_its_own_session(world: DispatcherHarness) -> None:
@@ -342,7 +342,7 @@ async def test_new_session_replaces_old_session_of_same_node(world: DispatcherHa
     async with world.peer() as old, world.peer() as new:
         await old.hello()
         await new.hello()
-        assert await old.farewell() == "the node began a new session"
+        assert await old.farewell() == "the node opened a new session"
         await world.store.commit([Put(make_web_task())])
         assert isinstance(await new.receive(), wire.Incremental)
         assert world.dispatcher.sessions == {"n1"}
@@ -403,7 +403,7 @@ async def test_lost_connection_ends_log_stream_with_error(world: DispatcherHarne
         reader = asyncio.ensure_future(anext(world.dispatcher.logs(make_web_task(), LOG_REQUEST)))
         await receive_log_request(peer)
     last = await asyncio.wait_for(reader, 30)
-    assert (last.end, last.error) == (True, "the connection to the task's node was lost")
+    assert (last.end, last.error) == (True, "lost connection to the task's node")
 
 
 async def test_exceeding_log_window_closes_session(world: DispatcherHarness) -> None:
@@ -415,7 +415,7 @@ async def test_exceeding_log_window_closes_session(world: DispatcherHarness) -> 
             for _ in range(wire.LOG_WINDOW + 3):
                 await peer.send(make_log_chunk(asked, b"x"))
             await reader
-            assert await peer.farewell() == "more than 8 chunks of one log at once"
+            assert await peer.farewell() == "log stream exceeded the flow control window of 8 chunks"
 
 
 async def test_logs_are_unavailable_for_disconnected_node(world: DispatcherHarness) -> None:
@@ -438,4 +438,4 @@ async def test_heartbeat_time_is_acknowledged_only_after_quorum_confirmation(wor
             answers.append(answer)
             await asyncio.sleep(0.05)
         assert 5.0 <= answers[-1].at < 5.0 + len(answers)
-        assert len(answers) > 1, "a quorum has to be asked first"
+        assert len(answers) > 1, "a quorum must confirm the heartbeat first"

@@ -95,7 +95,7 @@ async def test_single_member_becomes_leader(open_log: LogOpener) -> None:
         assert log.term() == await log.confirm_leadership() > 0
         asyncio.get_running_loop().call_soon((others := asyncio.Event()).set)
         await log.wait_for_leadership(True)
-        assert others.is_set(), "whoever asks again and again must give way to others"
+        assert others.is_set(), "repeated calls must yield to the event loop"
         await log.propose(b"as leader", leading=True)
     assert not log.is_leader()
 
@@ -168,7 +168,7 @@ async def test_corrupt_wal_record_gives_clear_error(tmp_path: Path) -> None:
     data = bytearray(path.read_bytes())
     data[data.index(b"second")] ^= 1
     path.write_bytes(data)
-    with pytest.raises(ShoalError, match=r"is damaged at byte .* join it again"):
+    with pytest.raises(ShoalError, match=r"is corrupt at byte .* rejoin it"):
         await run_and_propose(raft(tmp_path), Recorder())
 
 
@@ -177,7 +177,7 @@ async def test_missing_wal_segment_gives_clear_error(tmp_path: Path, monkeypatch
     await run_and_propose(raft(tmp_path), Recorder(), *(b"%d" % n for n in range(30)))
     assert len(wal_segments(tmp_path)) > 3
     wal_segments(tmp_path)[1].unlink()
-    with pytest.raises(ShoalError, match="a segment is missing"):
+    with pytest.raises(ShoalError, match="log segment is missing"):
         await run_and_propose(raft(tmp_path), Recorder())
 
 
@@ -187,7 +187,7 @@ async def test_corrupt_snapshot_gives_clear_error(tmp_path: Path) -> None:
     data = bytearray(path.read_bytes())
     data[-1] ^= 1
     path.write_bytes(data)
-    with pytest.raises(ShoalError, match=r"snapshot .* is damaged"):
+    with pytest.raises(ShoalError, match=r"snapshot .* is corrupt"):
         await run_and_propose(raft(tmp_path), Recorder())
 
 
@@ -224,7 +224,7 @@ async def test_partial_snapshot_file_is_discarded(tmp_path: Path) -> None:
 
 async def test_data_directory_is_locked_exclusively(tmp_path: Path) -> None:
     async with raft(tmp_path).run(Recorder()):
-        with pytest.raises(Conflict, match="another manager uses"):
+        with pytest.raises(Conflict, match="is in use by another manager"):
             await run_and_propose(raft(tmp_path), Recorder())
 
 

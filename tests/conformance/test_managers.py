@@ -217,7 +217,7 @@ async def test_cloned_node_identity_is_rejected_and_original_keeps_session(world
         host, world.host = world.host, FakeHost()
         async with world.worker(world.bosses["b"].address, run="second"):
             session = await _next_rejection_reason(b)
-            assert session.startswith("another machine is node n1 too: `swarm leave --force`")
+            assert session.startswith("duplicate node ID n1: run `swarm leave --force`")
             assert (a._sessions["n1"], world.holders()) == (first, ["a"])
         assert world.host.calls == []
         world.host = host
@@ -280,16 +280,16 @@ async def test_unresponsive_manager_does_not_block_requests_to_others(
         await world.settled()
         world.host.logs["container-of-t1"] = make_log_lines(1)
         c.others._addresses = lambda: [proxy.address, b.address]
-        for silent in (False, True):  # the second pass has an open connection
-            proxy.freeze() if silent else None
+        for frozen in (False, True):  # the second pass has an open connection
+            proxy.freeze() if frozen else None
             async with asyncio.timeout(10):
                 chunk = await anext(c.dispatcher.logs(make_web_task(), wire.LogRequest(id="", task_id="")))
                 assert chunk.lines
                 assert not (await c.dispatcher.check_node_network("n1", wire.NetworkRequest(id=""))).error
         c.others._addresses = lambda: [proxy.address]  # the only candidate for holding the session
         monkeypatch.setattr(managers, "PROBE_TIMEOUTS", RequestTimeout(0.2))
-        silent = f"no other manager has a session with it, and the manager at {proxy.address} did not answer in time"
-        with pytest.raises(Unavailable, match=silent):
+        expected = f"the node is not connected to any reachable manager, and the manager at {proxy.address} did not respond in time"
+        with pytest.raises(Unavailable, match=expected):
             await c.dispatcher.check_node_network("n1", wire.NetworkRequest(id=""))
 
 
@@ -300,8 +300,8 @@ async def test_node_timeout_is_distinguished_from_missing_session(
     monkeypatch.setattr(session, "NETWORK_CHECK_TIMEOUT", 0.0)
     async with world.worker(a.address):
         await world.settled()
-        with pytest.raises(Unavailable, match="it did not answer within 0 seconds"):
+        with pytest.raises(Unavailable, match="the node did not respond within 0 seconds"):
             await b.dispatcher.check_node_network("n1", wire.NetworkRequest(id=""))
     await eventually(lambda: not world.holders())
-    with pytest.raises(Unavailable, match="no manager has a session with it"):
+    with pytest.raises(Unavailable, match="the node is not connected to any manager"):
         await b.dispatcher.check_node_network("n1", wire.NetworkRequest(id=""))

@@ -201,7 +201,7 @@ async def test_migration_from_raft_to_etcd_and_back_keeps_all_writes(
         # The previously used prefix is not reused by accident.
         status, answer = await first.migrate(etcd_store(), str(tmp_path))
         assert status == 409
-        assert "is used in etcd already" in answer
+        assert "is already in use: choose another prefix" in answer
         async with EtcdClient(shared_etcd_cluster().urls) as client:
             keys = KeyLayout(str(tmp_path))
             await client.txn([], [delete_op(keys.all, prefix_end(keys.all))])
@@ -264,7 +264,7 @@ async def test_only_one_of_two_concurrent_migrations_succeeds(tmp_path: Path, et
         [member] = cluster.members
         answers = await asyncio.gather(*(member.migrate(etcd_store(), f"{tmp_path}/{n}") for n in range(2)))
         assert sorted(status for status, _ in answers) == [200, 503]
-        assert any("is moving to etcd" in answer for _, answer in answers)
+        assert any("is migrating to etcd" in answer for _, answer in answers)
         await eventually(lambda: member.serves(etcd_store()))
         async with EtcdClient(shared_etcd_cluster().urls) as client:
             keys = KeyLayout(f"{tmp_path}/{[status for status, _ in answers].index(503)}")
@@ -275,9 +275,9 @@ async def test_invalid_migration_gives_clear_error(tmp_path: Path, etcd_store: C
     async with running_cluster(tmp_path, ("a",)) as cluster:
         [member] = cluster.members
         for store, prefix, sentence in (
-            ("raft", "", "is in its managers already"),
-            ("memory", "", "it is for tests"),
-            ("etcd://nowhere", "", "it looks like HOST:2379"),
+            ("raft", "", "is already stored in Raft"),
+            ("memory", "", "is for tests only"),
+            ("etcd://nowhere", "", "expected HOST:PORT"),
             (etcd_store(), "x:y", "invalid store prefix"),
         ):
             status, answer = await member.migrate(store, prefix)
@@ -286,7 +286,7 @@ async def test_invalid_migration_gives_clear_error(tmp_path: Path, etcd_store: C
         assert member.store is not None
         away = Node(id="b", spec=NodeSpec(role="manager"), manager_status=ManagerStatus(reachability="unreachable"))
         await member.store.commit([Put(away)])
-        with pytest.raises(Unavailable, match="manager b does not answer: bring it back"):
+        with pytest.raises(Unavailable, match="manager b is unreachable: recover or demote it"):
             require_reachable_managers(member.store.view(), "a")
 
 
@@ -295,7 +295,7 @@ async def test_migrated_log_rejects_writes_after_snapshot_and_restart(tmp_path: 
     async with open_store(RaftLog(tmp_path / "raft", "a", options=options)) as store:
         await store.commit_migration(StoreMove(store="etcd://a:1", prefix="/x", token="t", number=1))
         for n in range(10):
-            with pytest.raises(LogRetired, match="is moving to etcd://a:1"):
+            with pytest.raises(LogRetired, match="is migrating to etcd://a:1"):
                 await store.commit([Put(Config(id=f"{n}", spec=ConfigSpec(name=f"{n}")))])
     async with open_store(RaftLog(tmp_path / "raft", "a", options=options)) as store:
         with pytest.raises(LogRetired):

@@ -65,7 +65,7 @@ async def test_identical_entries_have_different_ciphertext(tmp_path: Path) -> No
 @pytest.mark.parametrize("keys", [(OTHER,), ()])
 async def test_wrong_key_gives_clear_error(tmp_path: Path, keys: tuple[bytes, ...]) -> None:
     await run_and_propose(make_log(tmp_path, NEW), b"a")
-    with pytest.raises(ShoalError, match=r"is sealed with a key that this manager does not have: restore the key"):
+    with pytest.raises(ShoalError, match=r"is encrypted with a key that this manager does not have: restore the key"):
         await run_and_propose(make_log(tmp_path, *keys))
 
 
@@ -99,7 +99,7 @@ async def test_reordered_records_are_detected(tmp_path: Path) -> None:
     records = path.read_bytes().split(b"SHW1")
     records[-1], records[-2] = records[-2], records[-1]
     path.write_bytes(b"SHW1".join(records))
-    with pytest.raises(ShoalError, match=r"is damaged at byte \d+"):
+    with pytest.raises(ShoalError, match=r"is corrupt at byte \d+"):
         await run_and_propose(make_log(tmp_path, NEW))
 
 
@@ -113,7 +113,7 @@ async def test_plaintext_log_is_encrypted_when_key_is_added(tmp_path: Path) -> N
 
 async def test_key_rotation_reencrypts_everything(tmp_path: Path) -> None:
     await run_and_propose(make_log(tmp_path, OLD, every=5), *[b"old"] * 12)
-    with pytest.raises(ShoalError, match="sealed with a key"):
+    with pytest.raises(ShoalError, match="encrypted with a key"):
         await run_and_propose(make_log(tmp_path, NEW))
     async with make_log(tmp_path, NEW, OLD).run(Recorder()):
         await eventually(lambda: key_id(OLD) not in read_all_files(tmp_path))
@@ -155,7 +155,7 @@ def test_snapshot_corruption_is_detected_at_every_byte(tmp_path: Path) -> None:
         damaged += [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in range(len(whole))]
         for data in damaged:
             path.write_bytes(data)
-            with pytest.raises(ShoalError, match=r"damaged|sealed with a key"):
+            with pytest.raises(ShoalError, match=r"corrupt|encrypted with a key"):
                 files.load()
 
 

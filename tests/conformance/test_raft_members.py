@@ -100,7 +100,7 @@ async def test_readding_member_only_updates_address(group: RaftGroup) -> None:
 async def test_only_the_leader_changes_members(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
     for wish in (group.logs["b"].add("d", "d.example:2377", "x"), group.logs["b"].remove("c")):
-        with pytest.raises(Unavailable, match="does not lead"):
+        with pytest.raises(Unavailable, match="is not the leader"):
             await wish
 
 
@@ -120,7 +120,7 @@ async def test_adding_unreachable_member_gives_clear_error(group: RaftGroup, mon
     await group.start("a")
     monkeypatch.setattr(group.logs["a"]._require_node().membership, "_stall_timeout", 20)
     address = f"127.0.0.1:{free_port()}"
-    with pytest.raises(Unavailable, match=f"manager c at {address} does not receive the log"):
+    with pytest.raises(Unavailable, match=f"manager c at {address} is not receiving the Raft log"):
         await group.logs["a"].add("c", address, "not there")
     assert not group.logs["a"].members()[1].voter
 
@@ -138,7 +138,7 @@ async def test_leader_transfers_leadership_before_removal(group: RaftGroup) -> N
     await group.begin("a", "b", "c")
     new = "a"
     while new == "a":  # a later election may make it the leader again
-        with pytest.raises(Unavailable, match="the new leader can remove it"):
+        with pytest.raises(Unavailable, match="the new leader can now remove it"):
             await group.logs["a"].remove("a")
         new = await group.leader()
     await group.logs[new].remove("a")
@@ -159,7 +159,7 @@ async def test_two_member_group_shrinks_to_one_by_removing_leader(group: RaftGro
 
 async def test_last_manager_cannot_be_removed(group: RaftGroup) -> None:
     await group.start("a")
-    with pytest.raises(Conflict, match="a is the last manager"):
+    with pytest.raises(Conflict, match="cannot remove a, the last manager"):
         await group.logs["a"].remove("a")
 
 
@@ -167,7 +167,9 @@ async def test_a_removal_that_would_lose_the_quorum_is_refused(group: RaftGroup,
     await group.begin("a", "b", "c")
     network.cut = {"c"}
     await eventually(lambda: not group.logs["a"].members()[2].reachable)
-    with pytest.raises(Conflict, match=r"removing the manager b would lose the quorum: of the 2 managers left only 1"):
+    with pytest.raises(
+        Conflict, match=r"removing manager b would cause a loss of quorum \(only 1 of the 2 remaining managers"
+    ):
         await group.logs["a"].remove("b")
     await group.logs["a"].remove("c")
     await group.write("a", b"two are left")
@@ -177,7 +179,9 @@ async def test_graceful_stop_transfers_leadership_immediately(group: RaftGroup) 
     await group.begin("a", "b", "c")
     term = group.logs["a"].stats().term
     await group.stop("a")
-    assert any(log.stats().term == term + 1 for log in group.logs.values()), "nobody stood before the old one ended"
+    assert any(log.stats().term == term + 1 for log in group.logs.values()), (
+        "no election started before the old leader stopped"
+    )
     await group.write(await group.leader(), b"x")
 
 
@@ -188,7 +192,7 @@ async def test_member_with_lost_disk_must_be_readded(group: RaftGroup) -> None:
     shutil.rmtree(group.folder("c"))
     log = await group.start("c", joins=True)
     await group.write("a", b"while c knows nothing")
-    assert group.machines["c"].data == [], "an empty disk must not take part under its old name"
+    assert group.machines["c"].data == [], "a member with an empty disk must not participate under its old incarnation"
     await group.logs["a"].add("c", group.address("c"), log.incarnation)
     await group.equal()
     assert len(group.machines["c"].data) == 31
@@ -318,7 +322,7 @@ async def test_partitioned_minority_neither_commits_nor_reads(group: RaftGroup, 
     network.cut = {old}
     lost = asyncio.ensure_future(group.logs[old].propose(b"lost"))
     reading = asyncio.ensure_future(group.logs[old].barrier())
-    assert group.logs[old].is_leader(), "it does not know yet"
+    assert group.logs[old].is_leader(), "the leader has not detected the partition yet"
     confirming = asyncio.ensure_future(group.logs[old].confirm_leadership())
     new = await group.leader(*(id for id in group.logs if id != old))
     await group.write(new, b"kept")

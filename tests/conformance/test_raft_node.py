@@ -123,14 +123,14 @@ async def test_rejection_error_reaches_proposer_on_follower(group: Group) -> Non
 
 
 async def test_oversized_proposal_is_rejected(group: Group) -> None:
-    with pytest.raises(TooLarge, match="a change of 40 MiB is too large"):
+    with pytest.raises(TooLarge, match="change is too large: 40 MiB exceeds the limit"):
         await group.network.nodes[await group.leader()].propose(bytes(40 << 20))
 
 
 async def test_leader_only_proposal_is_rejected_on_follower(group: Group) -> None:
     leader, others = await group.leader(), await group.others()
     await group.network.nodes[leader].propose(b"led", leading=True)
-    with pytest.raises(Unavailable, match="not the leader any more"):
+    with pytest.raises(Unavailable, match="no longer the leader"):
         await group.network.nodes[others[0]].propose(b"not led", leading=True)
     await group.network.nodes[others[0]].propose(b"passed on")
     await group.equal()
@@ -152,7 +152,7 @@ async def test_deposed_leader_rejects_leader_only_proposal(group: Group) -> None
     node = group.network.nodes[leader]
     late = asyncio.ensure_future(node.propose(b"late", leading=True))
     node.deliver(Heartbeat(others[0], leader, 1000, 0))
-    with pytest.raises(Unavailable, match="not the leader any more"):
+    with pytest.raises(Unavailable, match="no longer the leader"):
         await late
     await propose_via_leader(group, b"next")
     await group.equal()

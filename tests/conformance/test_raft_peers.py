@@ -32,7 +32,7 @@ def make_heartbeat(number: int, sender: str = "a", to: str = "b") -> Heartbeat:
 
 
 class TransportPair:
-    """Connects members a and b, with incarnations 1 and 2. `got` holds the messages that each received."""
+    """Connects members a and b, with incarnations 1 and 2. `received` holds each member's messages."""
 
     def __init__(self, network: TlsNetwork) -> None:
         self.network = network
@@ -169,7 +169,7 @@ async def test_interrupted_snapshot_is_not_delivered(pair: TransportPair) -> Non
         yield b"x" * 3_000_000
         raise OSError("the disk fails")
 
-    with pytest.raises(Unavailable, match="did not reach b"):
+    with pytest.raises(Unavailable, match="failed to send snapshot to manager b"):
         await pair.a.send_snapshot(make_snapshot_message(), data())
     await pair.connected()
     assert pair.got["b"] == []
@@ -178,7 +178,7 @@ async def test_interrupted_snapshot_is_not_delivered(pair: TransportPair) -> Non
 async def test_snapshot_to_unreachable_peer_raises_unavailable(pair: TransportPair) -> None:
     address = f"127.0.0.1:{free_port()}"
     pair.a.update_members(Config(frozenset("ab"), addresses={"b": address}))
-    with pytest.raises(Unavailable, match=f"did not reach b at {address}"):
+    with pytest.raises(Unavailable, match=f"failed to send snapshot to manager b at {address}"):
         await pair.a.send_snapshot(make_snapshot_message(), iter([b"x"]))
 
 
@@ -210,9 +210,9 @@ HELLO = Hello("a", "1", "", "b", "2")
 
 async def test_sender_id_must_match_certificate(pair: TransportPair) -> None:
     answer = await send_raw_frames(pair.network, Hello("c", "1", "", "b", "2"))
-    assert (answer.data, answer.extra) == (4403, "the certificate is not that of c")
+    assert (answer.data, answer.extra) == (4403, "certificate does not belong to manager c")
     answer = await send_raw_frames(pair.network, HELLO, pack_frame([encode_message(make_heartbeat(1, "c"))]))
-    assert (answer.data, answer.extra) == (4403, "a sends messages in the name of c")
+    assert (answer.data, answer.extra) == (4403, "manager a is not allowed to send messages as c")
     assert pair.got["b"] == []
 
 
@@ -223,7 +223,7 @@ async def test_certificate_from_unknown_ca_fails_handshake(pair: TransportPair) 
 
 
 async def test_protocol_version_negotiation(pair: TransportPair) -> None:
-    """Peers use the highest common version. A peer with none in common gets an error that asks it to upgrade step by step."""
+    """Peers use the highest common version. A peer with none in common is asked to upgrade one release at a time."""
     unknown = encode(["Gossip", "a", "b", 3, {"what": "news"}])
     newer = Hello("a", "1", "", "b", "2", protocol=PROTOCOL_VERSION + 3, min_protocol=MIN_PROTOCOL_VERSION)
     asking = asyncio.ensure_future(
@@ -236,7 +236,7 @@ async def test_protocol_version_negotiation(pair: TransportPair) -> None:
         pair.network, Hello("a", "1", "", "b", "2", protocol=9, min_protocol=PROTOCOL_VERSION + 1)
     )
     assert answer.extra is not None
-    assert "upgrade step by step" in answer.extra
+    assert "upgrade one release at a time" in answer.extra
 
 
 async def test_invalid_frame_closes_stream(pair: TransportPair) -> None:

@@ -111,7 +111,7 @@ class SessionHarness:
         await socket.prepare(request)
         hello = wire.decode_from_worker(await socket.receive_bytes())
         assert isinstance(hello, Hello)
-        rhythm = {"heartbeat": self.heartbeat, "silence": self.silence}
+        rhythm = {"heartbeat": self.heartbeat, "silence_timeout": self.silence}
         await socket.send_bytes(wire.encode(Welcome(node_id=hello.node_id, **rhythm)))
         self.sessions.put_nowait(ScriptedManager(socket, hello))
         await self.ended.wait()
@@ -206,7 +206,7 @@ async def test_orphan_containers_are_removed_only_after_first_assignments(world:
 
 
 async def test_tasks_start_when_state_directory_is_unwritable(world: SessionHarness) -> None:
-    world.settings.root.write_text("a file where a folder is needed")
+    world.settings.root.write_text("a file in place of the directory")
     async with world.manager(), world.worker():
         peer = await world.peer()
         await peer.send(Complete(sequence=1, assignments=make_assignments(task())))

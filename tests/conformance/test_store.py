@@ -108,7 +108,7 @@ async def test_stale_changes_conflict_and_change_nothing(store: StateStore) -> N
         Delete(make_secret("none")),
         Put(replace(old, id="b")),
     ):
-        with pytest.raises(VersionConflict, match=r"update out of sequence: secret .* read it again"):
+        with pytest.raises(VersionConflict, match=r"update out of sequence: secret .* reload it and retry"):
             await store.commit([Put(make_secret("new")), change])
     assert store.view().revision == revision
     assert [s.id for s in store.view().all(Secret)] == ["a"]

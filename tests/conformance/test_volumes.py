@@ -46,7 +46,7 @@ async def test_create_is_idempotent(volumes: LocalVolumes) -> None:
     assert volumes.get("data").labels == {"a": "b"}
     assert [known.name for known in volumes.list()] == ["data"]
     assert volumes.list() is volumes.list()
-    with pytest.raises(Conflict, match="other options"):
+    with pytest.raises(Conflict, match="different options"):
         await volumes.create("data", options=TMPFS)
     with pytest.raises(NotFound, match="get nothing: no such volume"):
         volumes.get("nothing")

@@ -46,7 +46,7 @@ def _collect_errors(context: BrowserContext, host: str, errors: list[str]) -> No
 
 def _foreign_request_errors(url: str, host: str) -> list[str]:
     parts = urlsplit(url)
-    return [f"a request to {url}"] if parts.scheme not in ("blob", "data") and parts.netloc != host else []
+    return [f"unexpected request to {url}"] if parts.scheme not in ("blob", "data") and parts.netloc != host else []
 
 
 @contextmanager

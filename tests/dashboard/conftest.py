@@ -18,7 +18,7 @@ expect.set_options(timeout=90_000)  # long enough for a busy machine
 
 @pytest.fixture(scope="session")
 def browser() -> Iterator[Browser]:
-    assert (DASHBOARD_DIST / "index.html").exists(), "the page is not built: make dashboard"
+    assert (DASHBOARD_DIST / "index.html").exists(), "the dashboard is not built: run `make dashboard`"
     with chromium() as instance:
         yield instance
 

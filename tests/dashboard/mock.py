@@ -99,7 +99,7 @@ def generate_cluster(tasks, nodes=None, seed=1):
 def generate_routes(cluster):
     """Return the services' routes in API format, including a pending certificate, a failed one and a node with a port conflict."""
     now = datetime.now(UTC)
-    port_conflicts = {"host-3": "nginx has port 443"}
+    port_conflicts = {"host-3": "port 443 is in use by nginx"}
     routes = []
     for i, service in enumerate(candidate for candidate in cluster["services"] if candidate["urls"]):
         error = {1: "the certificate is being issued", 2: "shop8.example.com: DNS lookup failed (NXDOMAIN)"}.get(i)
@@ -122,7 +122,9 @@ def generate_routes(cluster):
                 ],
                 "Nodes": port_conflicts,
                 "Steps": {
-                    "node host-3: nginx has port 443": "free the port or point DNS at other nodes; see `ss -lntp`"
+                    "node host-3: port 443 is in use by nginx": (
+                        "resolve the conflict (`ss -lntp` on that node lists the listeners), or point DNS only at other nodes"
+                    )
                 },
             }
         )
@@ -213,7 +215,7 @@ class MockDashboardServer:
         ) or request.path == SIGN_IN_PATH
         token = tickets.bearer_token(request) or self.tickets.redeem(tickets.request_ticket_key(request)).decode()
         if self.token and not is_public and token != self.token:
-            return web.json_response({"message": "No user has this token."}, status=401)
+            return web.json_response({"message": "the token is no longer valid"}, status=401)
         response = await handler(request)
         if not response.prepared:
             response.headers.update(SECURITY_HEADERS)

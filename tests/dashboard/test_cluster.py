@@ -321,7 +321,7 @@ def test_add_test_and_remove_notification_receiver(page, cluster):
     button(dialog, "Add").click()
     expect(page.get_by_role("cell", name="https://127.0.0.1:1", exact=True)).to_be_visible()
     button(page, "Test").click()
-    expect(page.get_by_text("no message could be sent to https://127.0.0.1:1")).to_be_visible()
+    expect(page.get_by_text("failed to send notification to https://127.0.0.1:1")).to_be_visible()
     button(page, "Remove").click()
     button(page.get_by_role("dialog"), "Remove").click()
     expect(page.get_by_text("No notification receivers")).to_be_visible()

@@ -52,7 +52,7 @@ def test_compose_errors_link_to_their_line(page: Page) -> None:
     read_selection = "(area) => area.value.slice(area.selectionStart, area.selectionEnd)"
     until(lambda: editor.evaluate(read_selection) == "    networks: [nowhere]", "the editor selects line 5")
     show_plan(page, "shop", "services:\n\tweb: {}")
-    expect(errors).to_contain_text("indent with spaces, not with tabs")
+    expect(errors).to_contain_text("indent with spaces, not tabs")
 
 
 def test_stack_is_planned_deployed_updated_and_rolled_back(page: Page, shoald: Daemon) -> None:

@@ -93,12 +93,12 @@ def _check_cli_login(shoald: Daemon, page: Page, directory: Path) -> None:
         _approve(page)
         expect(page.get_by_text("You are signed in to the cluster.")).to_be_visible()
         output, _ = process.communicate(timeout=60)
-    assert output == "Signed in as ann. Use the cluster by `shoal --context team`\n"
+    assert output == "Signed in as ann. Use `shoal --context team` to access the cluster.\n"
 
     def run_cli(*arguments: str) -> subprocess.CompletedProcess[str]:
         options = {"cwd": REPO, "env": environment, "capture_output": True, "text": True, "check": False}
         return subprocess.run([*shoal, "--context", "team", *arguments], **options)
 
     assert json.loads(run_cli("node", "ls", "--json").stdout.splitlines()[0])
-    assert "user ann has the role view" in run_cli("service", "rm", "none").stderr
+    assert "user ann (role view) is not allowed to" in run_cli("service", "rm", "none").stderr
     assert shoald.shoal("user", "tokens", "ann", "--format", "{{.Kind}}").stdout.split() == ["dashboard", "login"]

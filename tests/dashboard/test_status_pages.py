@@ -83,7 +83,7 @@ def test_doctor_finds_and_repairs_downed_bridge(shoald: Daemon, page: Page) -> N
     run("ip", "-n", shoald.netns, "link", "set", f"br-{bridge}", "down")
     open_route(page, "network")
     broken = page.locator(".doctor-list li.error")
-    expect(broken.first).to_contain_text("Suggested fix: shoal doctor --repair")
+    expect(broken.first).to_contain_text("Suggested fix: run shoal doctor --repair")
     expect(page.locator(".doctor-list li").first).to_have_class("error")
     page.get_by_label("Network checks only").check()
     expect(page.locator(".doctor-list li")).to_have_count(broken.count())

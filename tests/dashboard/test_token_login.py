@@ -32,7 +32,7 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
             field = page.get_by_label("Access token")
             expect(field).to_be_focused()
             assert page.context.cookies() == []
-            for text, expected in (("wrong ä", "this token is no user's"), (token, "1 node, 1 service")):
+            for text, expected in (("wrong ä", "the token is invalid or has expired"), (token, "1 node, 1 service")):
                 field.fill(text)
                 page.keyboard.press("Enter")
                 expect(page.get_by_text(expected)).to_be_visible()

@@ -88,7 +88,7 @@ def test_route_shows_certificate_and_traffic_and_can_be_renewed(
     (before,) = shoald.ask(PATH)
     button(page, "Renew certificate").click()
     expect(page.get_by_text(f"Requested a new certificate for {HOST}.")).to_be_visible()
-    until(lambda: shoald.ask(PATH)[0]["Until"] != before["Until"], "a new certificate")
+    until(lambda: shoald.ask(PATH)[0]["Until"] != before["Until"], "the certificate is renewed")
 
     page.get_by_role("link", name="shop", exact=True).click()
     expect(page.locator("h1")).to_have_text("shop")
@@ -107,7 +107,7 @@ def test_proxy_port_conflict_is_shown_until_resolved(node: tuple[Daemon, Service
         open_route(page, "web")
         notice = page.locator(".notice")
         expect(notice).to_contain_text("443")
-        expect(notice).to_contain_text("let DNS name other nodes")
+        expect(notice).to_contain_text("point DNS only at other nodes")
     finally:
         conflicting_server.kill()
         conflicting_server.wait()

@@ -338,7 +338,7 @@ class FixtureWriter:
         self.shoal("node update --label-add zone=b manager1")  # now the manager may hold the replica
         replica = self.manager.root / ROOT[1:] / "volumes/.copies/shop_data/data/row"
         self.wait_for("the row is replicated", replica.exists, timeout=300)
-        self.wait_for("the plan makes a backup", lambda: self.shop_volume().get("BackedUp"), timeout=300)
+        self.wait_for("the scheduled backup completes", lambda: self.shop_volume().get("BackedUp"), timeout=300)
         self.wait_for("retention releases the repository", lambda: self.shoal("volume backup shop_data") is not None)
         self.manager.freeze("manager")  # without a manager, the replica's node renews the primary's lease
         self.wait_for("the lease is stored", (self.manager.root / ROOT[1:] / "session/promises").exists)

@@ -23,16 +23,16 @@ ROUND_KINDS = ("copies", "losses", "moves", "restores")
 def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.databases", description=__doc__)
     for what in ROUND_KINDS:
-        parser.add_argument(f"--{what}", type=int, default=3, help=f"how many {what} are tried at least")
-    parser.add_argument("--each", type=int, default=1, help="databases of each kind")
-    parser.add_argument("--kinds", default=",".join(ENGINES), help="kinds of databases, separated by commas")
-    parser.add_argument("--accounts", type=int, default=2000, help="how large each is: a kilobyte for each account")
-    parser.add_argument("--pace", type=float, default=0.02, help="seconds between the transfers of each client")
-    parser.add_argument("--faults", default=",".join(FAULTS), help="what fails meanwhile, separated by commas")
-    parser.add_argument("--seed", type=int, default=1, help="which faults")
-    parser.add_argument("--disk", type=Path, default=Path("/var/tmp"), help="a folder on a real disk")
+        parser.add_argument(f"--{what}", type=int, default=3, help=f"minimum number of {what}")
+    parser.add_argument("--each", type=int, default=1, help="number of databases per engine")
+    parser.add_argument("--kinds", default=",".join(ENGINES), help="comma-separated database engines")
+    parser.add_argument("--accounts", type=int, default=2000, help="number of accounts per database, about 1 kB each")
+    parser.add_argument("--pace", type=float, default=0.02, help="seconds between each client's transfers")
+    parser.add_argument("--faults", default=",".join(FAULTS), help="comma-separated faults to inject")
+    parser.add_argument("--seed", type=int, default=1, help="random seed for the faults")
+    parser.add_argument("--disk", type=Path, default=Path("/var/tmp"), help="directory on a real disk")
     given = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # so that the lab is torn down
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated by a signal"))  # so that the lab is torn down
     began = time.monotonic()
 
     def log_progress(text: str) -> None:
@@ -49,17 +49,19 @@ def main() -> int:
                     done[what] += getattr(rounds, what)()
                     rounds.settle()
                     log_progress(
-                        f"all sums are right after {', '.join(f'{count} {what}' for what, count in done.items())}"
+                        f"all totals are correct after {', '.join(f'{count} {what}' for what, count in done.items())}"
                     )
-            log_progress(f"faults: {dict(rounds.faults)}; the leader changed {len(rounds.leaders) - 1} times at least")
+            log_progress(f"faults: {dict(rounds.faults)}; the leader changed at least {len(rounds.leaders) - 1} times")
             log_progress(
-                f"{sum(made.history(name).setbacks for name in names)} starts lacked the transfers after their copy"
+                f"{sum(made.history(name).setbacks for name in names)} starts lost transfers that were not yet replicated"
             )
             if still := made.stood_still():
-                log_progress(f"containers stood still for copies for {max(still.values()):.2%} of the time at most")
+                log_progress(
+                    f"containers were paused for replication for at most {max(still.values()):.2%} of the time"
+                )
             if found := made.stops():
                 log_progress(
-                    f"programs that were moved or restarted did not run for {median(found):.1f} s, {max(found):.1f} s at most"
+                    f"downtime of moved or restarted databases: median {median(found):.1f} s, maximum {max(found):.1f} s"
                 )
         except BaseException as error:
             log_progress(f"seed {given.seed} failed: {error}")

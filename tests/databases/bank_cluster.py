@@ -23,11 +23,11 @@ _BASE_DISK_SIZE, _DISK_PER_DATABASE = 2 << 30, 200 << 20  # bytes; the latter in
 _BANK_PACKAGE_DIR = "tests/databases/inside"
 BANK_COMMAND = ("/usr/bin/python3", "-B", "-m", "tests.databases.inside.bank")
 _HOST_MOUNTS = [folder for folder in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group") if Path(folder).exists()]
-_PROMOTION_LOG_MESSAGE = '"a copy is the volume now"'
+_PROMOTION_LOG_MESSAGE = '"promoted replica to primary"'
 
 
 class BankCluster:
-    """Manages the bank services in `names`, each with the volume `volume_name(name)`. All hosts share `folder`."""
+    """Manages the bank services in `names`, each with the volume `volume_name(name)`. All hosts share `directory`."""
 
     def __init__(self, made: ClusterLab, folder: Path, names: Sequence[str], accounts: int, pace: float) -> None:
         self.made = made
@@ -94,7 +94,7 @@ class BankCluster:
         since, cluster = time.time(), self.made.cluster
         cluster.until_ready(timeout=timeout)
         for name in self.names:
-            cluster.until(lambda name=name: self.works(name, since), f"{name} works", timeout=timeout)  # type: ignore[misc]
+            cluster.until(lambda name=name: self.works(name, since), f"{name} completes a transfer", timeout=timeout)  # type: ignore[misc]
 
     def stood_still(self) -> dict[str, float]:
         """Return the fraction of daemon uptime for which containers were frozen for replication, per host and volume."""

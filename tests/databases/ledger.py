@@ -24,14 +24,14 @@ class LedgerEntry(msgspec.Struct, frozen=True):
     count: int = 0
     error: str = ""
     ended: bool = False
-    whole: bool = False
+    intact: bool = False
     money: int = 0
     accounts: int = 0
     counts: Sequence[int] | None = None
 
 
 class Promotion(NamedTuple):
-    """Records that a replica was promoted at time `at`, with the data as of time `taken`."""
+    """Records that a replica was promoted at time `at`, with the data as of time `taken_at`."""
 
     at: float
     taken: float
@@ -65,9 +65,9 @@ def downtimes(lines: Iterable[LedgerEntry]) -> Iterator[float]:
 
 
 class LedgerChecker:
-    """Checks a ledger, collecting wrong totals, missing transfers and concurrent writers in `wrong`.
+    """Checks a ledger, collecting wrong totals, missing transfers and concurrent writers in `violations`.
 
-    `setbacks` counts the starts that lacked acknowledged transfers, which is allowed after a failover.
+    `lossy_starts` counts the starts that lacked acknowledged transfers, which is allowed after a failover.
     """
 
     def __init__(self, lines: Iterable[LedgerEntry], takeovers: Sequence[Promotion] = ()) -> None:
@@ -84,7 +84,9 @@ class LedgerChecker:
     def _follow(self, line: LedgerEntry) -> None:
         if line.counts is not None:
             if self._last > float(line.run):
-                self.wrong.append(f"a run began at {line.run}, and that since {self._run} wrote at {self._last:.3f}")
+                self.wrong.append(
+                    f"concurrent writers: a process started at {line.run}, but the one started at {self._run} wrote at {self._last:.3f}"
+                )
             self._accounts = self._accounts or line.accounts
             copies = (one.taken for one in self._takeovers if self._since < one.at <= line.at)
             self.wrong += self.missing(line, min(copies, default=math.inf))
@@ -92,15 +94,17 @@ class LedgerChecker:
             self._acknowledged = [one for one in self._acknowledged if one.count <= line.counts[one.client]]
             self._run, self._since = line.run, line.at
         elif line.run != self._run:
-            self.wrong.append(f"the run since {line.run} wrote at {line.at:.3f}, when that since {self._run} had begun")
+            self.wrong.append(
+                f"concurrent writers: the process started at {line.run} wrote at {line.at:.3f}, after another started at {self._run}"
+            )
         elif line.count:
             self._acknowledged.append(line)
 
     def missing(self, found: LedgerEntry, limit: float) -> Iterator[str]:
-        """Yield an error for wrong totals in `found`, and for missing transfers that were acknowledged by time `limit`."""
+        """Yield an error for wrong totals in `state`, and for missing transfers that were acknowledged by time `limit`."""
         assert found.counts is not None
-        if not found.whole or (found.accounts, found.money) != (self._accounts, self._accounts * INITIAL_BALANCE):
-            yield f"the start at {found.at:.3f} found {found.money} on {found.accounts} accounts, whole: {found.whole}"
+        if not found.intact or (found.accounts, found.money) != (self._accounts, self._accounts * INITIAL_BALANCE):
+            yield f"the start at {found.at:.3f} found a total of {found.money} in {found.accounts} accounts (intact: {found.intact})"
         needed = [0] * CLIENTS
         for line in self._acknowledged:
             if line.at <= limit:

@@ -46,19 +46,19 @@ class ReplicaChecker:
             self._seen.add(kept["id"])
             found = self._start(name, folder)
         wrong = [*self._world.history(name).missing(found, datetime.fromisoformat(kept["taken"]).timestamp())]
-        assert not wrong, f"{name}, the copy of {kept['taken']} in {place}: {wrong}"
+        assert not wrong, f"{name}: the replica taken at {kept['taken']} in {place} is invalid: {wrong}"
         return True
 
     def start(self, name: str, data: Path) -> LedgerEntry:
         """Start the database on a copy of an idle host directory and return its state. Raises LabError if the host is powered off."""
         with self._taken(data) as folder:
             if folder is None:
-                raise LabError(f"{data} cannot be read")
+                raise LabError(f"cannot read {data}")
             return self._start(name, folder)
 
     @contextmanager
     def _taken(self, data: Path) -> Iterator[Path | None]:
-        folder = self._world.folder / "look"
+        folder = self._world.folder / "replica-check"
         try:
             failed = subprocess.run(["cp", "-a", data, folder], capture_output=True, check=False).returncode
             yield None if failed else folder
@@ -79,7 +79,7 @@ class ReplicaChecker:
             "check",
         ]
         said = subprocess.run(command, cwd=REPO, capture_output=True, text=True, check=False)
-        assert said.returncode == 0, f"{name} does not start from its copy: {said.stderr}"
+        assert said.returncode == 0, f"{name} failed to start from its replica: {said.stderr}"
         return LedgerEntry(run="", at=time.time(), **json.loads(said.stdout))
 
 

@@ -44,7 +44,7 @@ class RoundRunner:
     def copies(self) -> int:
         """Inject a fault, then wait for new periodic replicas and verify them."""
         self._disturb()
-        return until(self._looks.new, "there are new copies", timeout=_RECOVERY_TIMEOUT)
+        return until(self._looks.new, "new replicas exist", timeout=_RECOVERY_TIMEOUT)
 
     def losses(self) -> int:
         """Take down or isolate the primary of the most volumes, and wait until they all fail over."""
@@ -58,7 +58,7 @@ class RoundRunner:
         for loss in self._random.choice(HOST_LOSS_FAULTS).split(" and "):
             self._begin(loss, host)
         for name, since in before.items():
-            wait(lambda: world.started(name) > since, f"{name} goes on elsewhere", timeout=FAILOVER_AFTER + 60)  # noqa: B023
+            wait(lambda: world.started(name) > since, f"{name} fails over", timeout=FAILOVER_AFTER + 60)  # noqa: B023
         return len(names)
 
     def moves(self) -> int:
@@ -70,7 +70,7 @@ class RoundRunner:
             for name, one in world.volumes().items()
         }
         for name, goal in goals.items():
-            wait(lambda: self._move(name, goal), f"{name} may move to {goal}", timeout=_RECOVERY_TIMEOUT)  # noqa: B023
+            wait(lambda: self._move(name, goal), f"the move of {name} to {goal} is accepted", timeout=_RECOVERY_TIMEOUT)  # noqa: B023
         self._disturb()
         for name in goals:
             wait(lambda: not world.volumes()[name]["Moving"], f"{name} has moved", timeout=_RECOVERY_TIMEOUT)  # noqa: B023
@@ -101,7 +101,7 @@ class RoundRunner:
         self._again(restore)
         found = self._again(lambda: self._looks.start(name, home.root / VOLUMES_DIR / new / "_data"))
         wrong = [*world.history(name).missing(found, began)]
-        assert not wrong, f"{name}, restored: {wrong}"
+        assert not wrong, f"the restored volume of {name} is invalid: {wrong}"
         self._again(lambda: home.docker("volume", "rm", "--force", new))
 
     def _again(self, step: Callable[[], T]) -> T:
@@ -112,12 +112,12 @@ class RoundRunner:
             try:
                 results.append(step())
             except LabError as error:
-                self._say(f"once more after: {str(error).splitlines()[-1]}")
+                self._say(f"retrying after error: {str(error).splitlines()[-1]}")
                 time.sleep(1)
                 raise
             return True
 
-        self._made.cluster.until(attempt, "a step of a restore works", timeout=_RECOVERY_TIMEOUT)
+        self._made.cluster.until(attempt, "the restore step succeeds", timeout=_RECOVERY_TIMEOUT)
         return results[0]
 
     @contextmanager

@@ -40,7 +40,7 @@ def outside(root: Path) -> Iterator[Host]:
 def here(root: Path, outside: Host) -> Iterator[Machine]:
     with debian.machine(root, outside) as machine:
         shoald = machine.start("shoald", "--cgroup-parent", CGROUP)
-        until(lambda: "Server" in machine.run("sh", "-c", "shoal version || true"), "shoald answers")
+        until(lambda: "Server" in machine.run("sh", "-c", "shoal version || true"), "shoald responds")
         yield machine
         remove_containers = "shoal ps --all --quiet | xargs --no-run-if-empty shoal rm --force"
         machine.run("sh", "-c", f"shoal stack rm st; shoal service rm web; {remove_containers}")

@@ -25,8 +25,8 @@ _KINDS = {"O": NameOID.ORGANIZATION_NAME, "OU": NameOID.ORGANIZATIONAL_UNIT_NAME
 class FakeCfssl:
     """Signs certificate requests and records them in `requests`.
 
-    `spoil` overrides request fields, `refuse` is an error message to return, and `behind` is appended to the certificate.
-    `profiles` maps profile names to extended key usages. `life` and `authority` set the lifetime and CA flag of issued
+    `overrides` replaces request fields, `error_message` makes requests fail, and `certificate_suffix` is appended to the certificate.
+    `profiles` maps profile names to extended key usages. `lifetime` and `issues_ca` set the lifetime and CA flag of issued
     certificates.
     """
 

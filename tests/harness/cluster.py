@@ -81,7 +81,7 @@ class DaemonCluster:
         def has_unreachable_manager() -> bool:
             return any((n.get("ManagerStatus") or {}).get("Reachability") == "unreachable" for n in self.nodes(by))
 
-        until(has_unreachable_manager, "a manager is seen as dead", every=0.1)
+        until(has_unreachable_manager, "a manager is reported as unreachable", every=0.1)
 
     def load(self) -> None:
         """Load the busybox image into every daemon."""
@@ -96,7 +96,7 @@ class DaemonCluster:
             leaders = [n["ID"] for n in self.nodes(by) if (n.get("ManagerStatus") or {}).get("Leader")]
             return ids.get(leaders[0]) if leaders else None
 
-        return until(find_leader, "a manager leads") or by
+        return until(find_leader, "a leader is elected") or by
 
 
 @contextmanager

@@ -29,9 +29,9 @@ TMPFS_DIR = Path("/dev/shm")
 class Daemon:
     """Controls one shoald process. Create it with `daemon()`.
 
-    `folder` holds the root, state and log, and `netns` and `outside` name the namespaces. The `beside` argument shares another
-    daemon's namespaces. The process is forked from a preloaded interpreter (tests/harness/warm.py) unless `new` is set, which
-    starts it as users do, for tests of startup, shutdown and process layout.
+    `directory` holds the root, state and log, and `netns` and `outside` name the namespaces. The `beside` argument shares another
+    daemon's namespaces. The process is forked from a preloaded interpreter (tests/harness/warm.py) unless `new` is set, which starts
+    it as users do, for tests of startup, shutdown and process layout.
     """
 
     def __init__(self, name: str, folder: Path, *flags: str, beside: Daemon | None = None, new: bool = False) -> None:
@@ -87,11 +87,11 @@ class Daemon:
                 start_new_session=True,
             )
         if wait:
-            until(self.answers, lambda: f"{self.name} answers; its log:\n{self.tail()}")
+            until(self.answers, lambda: f"{self.name} responds; last log lines:\n{self.tail()}")
 
     def answers(self) -> bool:
         assert self.process is not None
-        assert self.process.poll() is None, f"shoald ended with {self.process.returncode}:\n{self.tail()}"
+        assert self.process.poll() is None, f"shoald exited with code {self.process.returncode}:\n{self.tail()}"
         with socket.socket(socket.AF_UNIX) as client, suppress(OSError):
             client.settimeout(1)
             client.connect(str(self.socket))

@@ -17,5 +17,5 @@ def docker_major() -> int:
 
 
 requires_docker_23 = pytest.mark.skipif(
-    docker_major() < 23, reason="an older docker client lacks the flag or says it otherwise"
+    docker_major() < 23, reason="older docker clients lack the flag or print a different message"
 )

@@ -35,7 +35,7 @@ AWS_ENVIRONMENT = {
 
 
 class FakeEcr:
-    """Issues tokens to the access keys in `keys` and counts them in `given`. The registry runs on `host`."""
+    """Issues tokens to the access keys in `keys` and counts them in `issued_count`. The registry runs on `host`."""
 
     def __init__(self, host: Host) -> None:
         self.keys = {KEY}
@@ -91,7 +91,7 @@ def _start_registry(host: Host, authority: CertificateAuthority) -> None:
     (host.root / "tmp/registry.yml").write_text(json.dumps(config))
     command = host.command("setsid", "--fork", "docker-registry", "serve", "/tmp/registry.yml")
     subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=True)
-    until(lambda: host.run("ss", "-Hltn", "sport", "443"), "the registry listens")
+    until(lambda: host.run("ss", "-Hltn", "sport", "443"), "the registry is listening")
 
 
 @contextmanager

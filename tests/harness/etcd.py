@@ -84,7 +84,7 @@ class EtcdMember:
         command = [*self._inside, "curl", "-sf", "-m", str(timeout), "-d", json.dumps(body), self.url + path]
         done = subprocess.run(command, capture_output=True, check=False)
         if done.returncode:
-            raise ConnectionError(f"curl ended with {done.returncode}")
+            raise ConnectionError(f"curl exited with code {done.returncode}")
         told: dict[str, Any] = json.loads(done.stdout)
         return told
 
@@ -140,7 +140,7 @@ class EtcdCluster:
             if member.process is None or member.process.poll() is not None:
                 member.start()
         for member in self.members:
-            until(member.healthy, f"etcd member {member.name} answers")
+            until(member.healthy, f"etcd member {member.name} is healthy")
 
     def kill(self) -> None:
         for member in self.members:

@@ -11,20 +11,20 @@ from tests.harness.daemon import Daemon
 
 _CLIENT_SCRIPT = """
 import collections, json, sys, threading, urllib.request
-ended, answers = threading.Event(), collections.Counter()
-threading.Thread(target=lambda: (sys.stdin.read(), ended.set()), daemon=True).start()
+stopped, responses = threading.Event(), collections.Counter()
+threading.Thread(target=lambda: (sys.stdin.read(), stopped.set()), daemon=True).start()
 fetch = urllib.request.build_opener(urllib.request.ProxyHandler({})).open
-while not ended.is_set():
+while not stopped.is_set():
     try:
-        answers[fetch(sys.argv[1], timeout=5).read().decode().strip()] += 1
+        responses[fetch(sys.argv[1], timeout=5).read().decode().strip()] += 1
     except OSError as error:
-        answers[f"failed: {error!r}"] += 1
-print(json.dumps(answers))
+        responses[f"failed: {error!r}"] += 1
+print(json.dumps(responses))
 """
 
 
 class RequestResults:
-    """Counts responses by body in `answers`, which is set after the client stops. Failures are counted as "failed: …"."""
+    """Counts responses by body in `responses`, which is set after the client stops. Failures are counted as "failed: …"."""
 
     answers: dict[str, int]
 

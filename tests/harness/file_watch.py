@@ -34,7 +34,10 @@ def running_watch(url: str, folder: Path, *words: str) -> Iterator[Callable[[], 
             env={**os.environ, "PYTHONPATH": str(REPO)},
         )  # fmt: skip
         try:
-            until(lambda: "Watching the files" in read_output() or process.poll() is not None, "the files are followed")
+            until(
+                lambda: "Watching files for" in read_output() or process.poll() is not None,
+                "the command is watching files",
+            )
             assert process.poll() is None, read_output()
             yield read_output
             process.send_signal(signal.SIGINT)

@@ -17,16 +17,16 @@ PYTHON = (sys.executable, "-I", "-S", "-c")  # skipping site-packages halves the
 _SERVER = """
 import socket, sys, threading
 name, port = sys.argv[1], int(sys.argv[2])
-def told(peer):
+def greeting(peer):
     return f"{name} {peer[0].removeprefix('::ffff:')} {peer[1]}".encode()
 def tcp():
     with socket.create_server(("::", port), family=socket.AF_INET6, dualstack_ipv6=True, backlog=512) as server:
         while True:
             connection, peer = server.accept()
-            threading.Thread(target=answer, args=(connection, peer), daemon=True).start()
-def answer(connection, peer):
+            threading.Thread(target=handle, args=(connection, peer), daemon=True).start()
+def handle(connection, peer):
     with connection:
-        connection.sendall(told(peer) + b"\\n")
+        connection.sendall(greeting(peer) + b"\\n")
         while data := connection.recv(65536):
             connection.sendall(data)
 threading.Thread(target=tcp, daemon=True).start()
@@ -35,7 +35,7 @@ with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as server:
     server.bind(("::", port))
     while True:
         _, peer = server.recvfrom(65536)
-        server.sendto(told(peer), peer)
+        server.sendto(greeting(peer), peer)
 """
 
 _CLIENT = """
@@ -77,7 +77,7 @@ def greeters(hosts: Iterable[Host], service: str, port: int = 80) -> Iterator[se
                 stack.callback(process.wait)
                 stack.callback(process.kill)
                 check = in_container_netns(host, container, *greeter_client_command("tcp", "127.0.0.1", port))
-                until(lambda host=host, check=check: _succeeds(host, check), f"{name} listens")  # type: ignore[misc]
+                until(lambda host=host, check=check: _succeeds(host, check), f"{name} is listening")  # type: ignore[misc]
                 names.add(name)
         yield names
 

@@ -19,7 +19,7 @@ from worker.images.store import LocalImages
 from worker.runtime.syscalls import MNT_DETACH, unmount
 
 _KERNEL = tuple(int(number) for number in os.uname().release.split(".")[:2])
-requires_erofs = pytest.mark.skipif(_KERNEL < (6, 12), reason="before Linux 6.12 images in files are not mounted")
+requires_erofs = pytest.mark.skipif(_KERNEL < (6, 12), reason="file-backed EROFS mounts require Linux 6.12")
 _PARENT_DIRS = {"files": "/dev/shm", "erofs": "/var/tmp"}  # tmpfs is faster but cannot back EROFS mounts
 
 

@@ -1,6 +1,6 @@
 """Exercises an image store in an endless loop, for tests that kill it.
 
-`python -m tests.harness.image_worker FOLDER` prints "up" when it starts.
+`python -m tests.harness.image_worker DIRECTORY` prints "up" when it starts.
 """
 
 import asyncio

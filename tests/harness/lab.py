@@ -1,18 +1,19 @@
 """Forms a cluster on a lab of hosts, for failover, membership and chaos tests.
 
-    with lab(managers=3, workers=2) as made:
-        made.cluster.ask("service", "create", "--detach", "--name", "web", "--replicas", "4", IMAGE, *SLEEP)
-        made.cluster.until_running("web", 4)
-        leader = made.cluster.leader()
+    with lab(managers=3, workers=2) as cluster_lab:
+        cluster = cluster_lab.cluster
+        cluster.ask("service", "create", "--detach", "--name", "web", "--replicas", "4", IMAGE, *SLEEP)
+        cluster.until_running("web", 4)
+        leader = cluster.leader()
         leader.kill()  # a power cut; see examples/lab/hosts.py for other faults
-        made.cluster.until(lambda: made.cluster.leader() != leader, "a new leader is elected")
+        cluster.until(lambda: cluster.leader() != leader, "a new leader is elected")
         leader.start()
-        made.cluster.until_ready()
+        cluster.until_ready()
 
-`made` is an `examples.lab.hosts.Lab`, and `made.cluster` is an `examples.lab.cluster.Cluster`. The hosts (`made.managers`,
-`made.workers`, `made.host("worker1")`) have `docker`, `shoal`, `run`, `kill`, `stop`, `start`, `freeze`, `thaw` and `fill`.
-`made.cut`, `drop`, `delay` and `heal` control the links. Every host has the busybox image. Failures raise LabError. On exit the
-lab is torn down, and any leaked resource fails the test.
+`cluster_lab` is an `examples.lab.hosts.Lab`, and `cluster` is an `examples.lab.cluster.Cluster`. The lab's hosts (`managers`,
+`workers`, `host("worker1")`) have `docker`, `shoal`, `run`, `kill`, `stop`, `start`, `freeze`, `thaw` and `fill`. The lab's `cut`,
+`drop`, `delay` and `heal` control the links. Every host has the busybox image. Failures raise LabError. On exit the lab is torn down,
+and any leaked resource fails the test.
 """
 
 import os
@@ -147,7 +148,7 @@ def lab(
     finally:
         made.down()
     left = traces(folder, made.blueprint)
-    assert not left, f"the lab has left something behind: {left}"
+    assert not left, f"the lab leaked resources: {left}"
 
 
 def traces(folder: Folder, blueprint: Blueprint) -> list[str]:
@@ -158,7 +159,7 @@ def traces(folder: Folder, blueprint: Blueprint) -> list[str]:
     own = {BRIDGE, *(host.name for host in blueprint.hosts())}
     folders = [folder.path, *Path("/sys/fs/cgroup").glob(f"*/{folder.group}")]
     return [
-        *(f"folder {path}" for path in folders if path.exists()),
+        *(f"directory {path}" for path in folders if path.exists()),
         *(f"link {name}" for _, name in socket.if_nameindex() if name in own),
         *(f"mount {line}" for line in MOUNTS.read_text().splitlines() if folder.path.name in line),
     ]

@@ -1,7 +1,7 @@
-"""Records notifications received over HTTP and SMTP: `python -m tests.harness.letterbox FOLDER`.
+"""Records notifications received over HTTP and SMTP: `python -m tests.harness.letterbox DIRECTORY`.
 
-The server writes its ports to FOLDER/ports and appends each message to FOLDER/messages as a JSON line. It rejects all messages
-while FOLDER/away exists.
+The server writes its ports to DIRECTORY/ports and appends each message to DIRECTORY/messages as a JSON line. It rejects all messages
+while DIRECTORY/away exists.
 """
 
 import asyncio

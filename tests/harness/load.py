@@ -18,9 +18,9 @@ from tests.harness.wait import until
 
 _CLIENT_SCRIPT = """
 import asyncio, collections, json, os, sys, time
-port, at_once, shown, patience, *hosts = sys.argv[1:]
-answers = collections.Counter()
-ended = False
+port, concurrency, progress_file, timeout, *hosts = sys.argv[1:]
+responses = collections.Counter()
+stopped = False
 
 async def fetch(host):
     reader, writer = await asyncio.open_connection(host, int(port))
@@ -34,37 +34,37 @@ async def fetch(host):
         writer.close()
 
 async def client(number):
-    while not ended:
+    while not stopped:
         for host in hosts[number % len(hosts):] + hosts[:number % len(hosts)]:
             at = time.time()
             try:
-                async with asyncio.timeout(float(patience)):
-                    answers["ok " + await fetch(host)] += 1
+                async with asyncio.timeout(float(timeout)):
+                    responses["ok " + await fetch(host)] += 1
             except (OSError, TimeoutError) as error:
-                answers[f"failed {host} at {at:.2f} after {time.time() - at:.2f}: {error!r}"] += 1
+                responses[f"failed {host} at {at:.2f} after {time.time() - at:.2f}: {error!r}"] += 1
 
-async def show():
-    while not ended:
-        with open(shown + ".new", "w") as file:
-            json.dump(answers, file)
-        os.rename(shown + ".new", shown)
+async def report_progress():
+    while not stopped:
+        with open(progress_file + ".new", "w") as file:
+            json.dump(responses, file)
+        os.rename(progress_file + ".new", progress_file)
         await asyncio.sleep(0.1)
 
 async def main():
-    global ended
-    shower = asyncio.create_task(show())
-    clients = [asyncio.create_task(client(number)) for number in range(int(at_once))]
+    global stopped
+    reporter = asyncio.create_task(report_progress())
+    clients = [asyncio.create_task(client(number)) for number in range(int(concurrency))]
     await asyncio.get_running_loop().run_in_executor(None, sys.stdin.read)
-    ended = True
-    await asyncio.gather(shower, *clients)
-    print(json.dumps(answers))
+    stopped = True
+    await asyncio.gather(reporter, *clients)
+    print(json.dumps(responses))
 
 asyncio.run(main())
 """
 
 
 class LoadResults:
-    """Counts request outcomes in `answers`.
+    """Counts request outcomes in `responses`.
 
     The keys are "ok BODY" or "failed HOST at TIME after SECONDS: ERROR", where TIME is the request's start as a Unix timestamp.
     """
@@ -95,7 +95,7 @@ class LoadResults:
 
     def until(self, count: int, timeout: float = 120) -> None:
         """Wait until `count` requests have succeeded or failed."""
-        until(lambda: self.count >= count, f"{count} requests are answered", timeout=timeout)
+        until(lambda: self.count >= count, f"{count} requests have completed", timeout=timeout)
 
     def end(self, output: str) -> None:
         self._final = json.loads(output)

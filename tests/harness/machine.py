@@ -53,10 +53,10 @@ class Snapshot:
         Removed veth interfaces are ignored, because the kernel deletes those of earlier containers asynchronously.
         """
         found = []
-        for name in ("mounts", "links", "cgroups", "processes", "folders"):
+        for name in ("mounts", "links", "cgroups", "processes", "directories"):
             before, after = getattr(self, name), getattr(later, name)
             found += [f"{name}: new {item}" for item in sorted(after - before)]
-            found += [f"{name}: gone {item}" for item in sorted(before - after) if not item.startswith("veth")]
+            found += [f"{name}: removed {item}" for item in sorted(before - after) if not item.startswith("veth")]
         if self.nft != later.nft:
             found.append(f"nft:\n--- before\n{self.nft}\n--- after\n{later.nft}")
         return found

@@ -69,7 +69,7 @@ class Manager:
         key, csr = requests.generate_key_and_csr()
         root = await requests.fetch_root(self.address, token)
         answer = await requests.request_join(
-            self.address, root, JoinRequest(token=token, csr=csr, **{"knows": (*SUPPORTED_FEATURES,), **wish})
+            self.address, root, JoinRequest(token=token, csr=csr, **{"features": (*SUPPORTED_FEATURES,), **wish})
         )
         return identity_of(answer, key)
 

@@ -20,8 +20,8 @@ CLIENT_ID, CLIENT_SECRET = "shoal", "a secret: ä%"
 class FakeOidcProvider:
     """Issues tokens for a single user.
 
-    `claims` holds the user's claims, or None if the user was deleted. `changed` overrides claims in the ID token. If `told` is
-    true, the ID token carries all claims; otherwise clients must query the userinfo endpoint.
+    `claims` holds the user's claims, or None if the user was deleted. `claim_overrides` replaces claims in the ID token. Unless
+    `claims_in_id_token` is true, clients must query the userinfo endpoint for the user's claims.
     """
 
     def __init__(self, issuer: str) -> None:

@@ -64,7 +64,7 @@ class Pebble:
                 process = subprocess.Popen([*self._prefix, *command], env=env, stdout=output, stderr=output)
                 stack.callback(process.wait)
                 stack.callback(process.kill)
-            until(lambda: b"Listening on" in self.log.read_bytes(), "pebble listens")
+            until(lambda: b"Listening on" in self.log.read_bytes(), "Pebble is listening")
             yield
 
     def tell(self, path: str, **what: Any) -> None:

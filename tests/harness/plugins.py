@@ -15,7 +15,7 @@ PLUGINS = REPO / ".venv" / "docker" / "cli-plugins"
 def requires_plugin(plugin: str) -> pytest.MarkDecorator:
     """Return a mark that skips tests if the plugin is not installed."""
     there = (PLUGINS / f"docker-{plugin}").exists()
-    return pytest.mark.skipif(not there, reason=f"{plugin} is not there: packaging/plugins fetches it")
+    return pytest.mark.skipif(not there, reason=f"{plugin} is not installed: run packaging/plugins to download it")
 
 
 class DockerCli:

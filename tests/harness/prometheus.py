@@ -78,7 +78,7 @@ def prometheus(folder: Path, jobs: Mapping[str, Mapping[str, SocketLocator]]) ->
             )
         made = Prometheus(port)
         try:
-            until(lambda: _is_ready(port), "Prometheus answers")
+            until(lambda: _is_ready(port), "Prometheus is ready")
             yield made
         finally:
             process.send_signal(signal.SIGTERM)
@@ -111,7 +111,7 @@ def _is_ready(port: int) -> bool:
 def _relay_metrics(where: SocketLocator) -> Iterator[int]:
     """Yield a loopback port that relays /metrics from the socket, and closes connections if the daemon is down."""
 
-    class Answer(socketserver.BaseRequestHandler):
+    class RelayHandler(socketserver.BaseRequestHandler):
         def handle(self) -> None:
             self.request.recv(65536)
             try:
@@ -121,13 +121,13 @@ def _relay_metrics(where: SocketLocator) -> Iterator[int]:
                     daemon.sendall(b"GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n")
                     while data := daemon.recv(65536):
                         self.request.sendall(data)
-            except Exception:  # noqa: BLE001 - whatever it is: this node does not answer
+            except Exception:  # noqa: BLE001 - any error means that the node is down
                 return
 
     class Server(socketserver.ThreadingTCPServer):
         daemon_threads = True
 
-    with Server(("127.0.0.1", 0), Answer) as server:
+    with Server(("127.0.0.1", 0), RelayHandler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
             yield server.server_address[1]

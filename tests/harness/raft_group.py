@@ -53,7 +53,7 @@ class InProcessTransport:
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
         whole = replace(message, snapshot=replace(message.snapshot, data=b"".join(data)))
         if not self._network.carry(whole, self.incarnations):
-            raise Unavailable(f"{message.to} is not there")
+            raise Unavailable(f"{message.to} is unreachable")
 
 
 class InProcessNetwork:

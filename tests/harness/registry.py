@@ -200,7 +200,7 @@ def docker_registry(
             shoald.inside("docker-registry", "serve", str(folder / "config.yml")), stdout=log, stderr=log
         )
     try:
-        until(lambda: _is_listening(shoald, port), "the registry listens")
+        until(lambda: _is_listening(shoald, port), "the registry is listening")
         yield folder / "data"
     finally:
         process.terminate()

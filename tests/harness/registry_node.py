@@ -50,7 +50,7 @@ from worker.images.store import LocalImages
 
 
 class FakeManagerClient:
-    """Replaces the manager client of worker/api/registry_admin.py for one node. While `away` is set, every request fails."""
+    """Replaces the manager client of worker/api/registry_admin.py for one node. While `unreachable` is set, every request fails."""
 
     def __init__(self, node_id: str, client: TestClient[Any, Any]) -> None:
         self.node_id = node_id
@@ -95,7 +95,7 @@ class RegistryNode:
         pass
 
     def open(self, source: BlobSourceReply, digest: str, offset: int) -> AbstractAsyncContextManager[BlobStream]:
-        raise NotImplementedError("`ensure_blob` knows all nodes itself")
+        raise NotImplementedError("`ensure_blob` reads from the other nodes directly")
 
     async def ensure_blob(
         self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
@@ -110,7 +110,7 @@ class RegistryNode:
             raise NotFound(f"no node has {digest}")
         data = await _download_blob(upstream, digest)
         if digest_of(data) != digest:
-            raise InvalidArgument(f"the upstream gave something else for {digest}")
+            raise InvalidArgument(f"the upstream's content does not match {digest}")
         target.write_bytes(data)
         return target
 

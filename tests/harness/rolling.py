@@ -32,11 +32,14 @@ def web_service(lab: ClusterLab, count: int, *flags: str) -> Iterator[None]:
         lab.cluster.until_running("web", count)
         for host in lab.hosts:
             address = f"http://{host.ip}:{PORT}/"
-            lab.cluster.until(lambda address=address: lab.outside("curl", "-sf", address), f"{host.name} answers")  # type: ignore[misc]
+            lab.cluster.until(lambda address=address: lab.outside("curl", "-sf", address), f"{host.name} responds")  # type: ignore[misc]
         yield
     finally:
         lab.cluster.ask("service", "rm", "web")
-        lab.cluster.until(lambda: not any(service_containers(host, "web") for host in lab.hosts), "the service is gone")
+        lab.cluster.until(
+            lambda: not any(service_containers(host, "web") for host in lab.hosts),
+            "the service's containers are removed",
+        )
 
 
 def update_to_version(lab: ClusterLab, version: int, order: str) -> None:
@@ -71,8 +74,8 @@ def print_line(line: str) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.harness.rolling", description=__doc__)
-    parser.add_argument("--requests", type=int, default=20_000, help="for each order of updates, at least")
-    parser.add_argument("--managers", type=int, default=3, help="of three hosts")
+    parser.add_argument("--requests", type=int, default=20_000, help="minimum number of requests for each update order")
+    parser.add_argument("--managers", type=int, default=3, help="number of managers among the three hosts")
     given = parser.parse_args()
     failed = 0
     with lab(managers=given.managers, workers=3 - given.managers) as made:

@@ -1,6 +1,6 @@
 """Creates, starts, execs in, kills and deletes the container "c" in a loop until the process is killed.
 
-Usage: python -m tests.harness.runtime_child FOLDER RUNTIME
+Usage: python -m tests.harness.runtime_child DIRECTORY RUNTIME
 """
 
 import asyncio

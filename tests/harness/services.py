@@ -53,7 +53,7 @@ class Services:
     def remove(self, name: str) -> None:
         """Remove the service and wait until its containers are deleted."""
         self.daemon.status(f"/services/{name}", "DELETE")
-        until(lambda: not self.containers(name, all=True), f"the containers of {name} are gone")
+        until(lambda: not self.containers(name, all=True), f"the containers of {name} are removed")
 
     @contextmanager
     def service(self, name: str, *options: str, command: tuple[str, ...] = SLEEP) -> Iterator[str]:
@@ -106,7 +106,7 @@ class Services:
             return running if len(running) == len(wanted) == count else None
 
         try:
-            return until(converged_tasks, f"{count} tasks of {name} run", timeout=timeout) or []
+            return until(converged_tasks, f"{count} tasks of {name} are running", timeout=timeout) or []
         except AssertionError as error:
             shown = self.daemon.docker("service", "ps", "--no-trunc", name, check=False)
             raise AssertionError(f"{error}\n{shown}\n{self.daemon.tail()}") from None

@@ -23,6 +23,6 @@ def nonzero_pages(path: Path) -> tuple[int, dict[int, bytes]]:
         size = os.fstat(file.fileno()).st_size
         found = sparse_files.find_data_segments(file.fileno(), size)
         found = [(0, size)] if found is None else found
-        assert sum(length for _, length in found) <= 8 << 20, f"{path} has lost its holes"
+        assert sum(length for _, length in found) <= 8 << 20, f"{path} is no longer sparse"
         places = [at for offset, length in found for at in range(offset, offset + length, 4096)]
         return size, {at: page for at in places if any(page := os.pread(file.fileno(), 4096, at))}

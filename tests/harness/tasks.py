@@ -165,7 +165,7 @@ class FakeHost:
 
 
 class FixedMembership:
-    """Fakes cluster membership with one manager on a UNIX socket. It changes only when a test calls `become`."""
+    """Fakes cluster membership with one manager on a UNIX socket. It changes only when a test calls `change_node_id`."""
 
     def __init__(self, node_id: str, socket: Path) -> None:
         self.node_id = node_id

@@ -1,9 +1,9 @@
 """Runs Debian's docker-registry on the lab's bridge as an upstream registry, and reports which blobs were fetched from it.
 
-with lab(managers=3, workers=2, "--insecure-registries", UPSTREAM) as made, upstream(made) as registry:
+with lab(managers=3, workers=2, "--insecure-registries", UPSTREAM) as cluster_lab, upstream(cluster_lab) as registry:
     registry.push("app:1", [layer({...})])
-    made.each(lambda host: host.docker("pull", f"{UPSTREAM}/app:1"))
-    assert set(registry.fetched().values()) == {1}
+    cluster_lab.each(lambda host: host.docker("pull", f"{UPSTREAM}/app:1"))
+    assert set(registry.fetch_counts().values()) == {1}
 """
 
 import json
@@ -53,7 +53,7 @@ class Upstream:
         with open(self._log, "ab") as log:
             serve = [*enter, "docker-registry", "serve", str(self._folder / "config.yml")]
             self._process = subprocess.Popen(serve, stdout=log, stderr=log)
-        until(self._listens, "the registry listens")
+        until(self._listens, "the registry is listening")
 
     def stop(self) -> None:
         if self._process is not None:

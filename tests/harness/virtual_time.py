@@ -47,7 +47,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         """Start a loop iteration and return how long the selector should wait in real time."""
         signal.setitimer(signal.ITIMER_PROF, MAX_CPU_SECONDS)
         self._turns = 0 if timeout else self._turns + 1
-        assert self._turns < MAX_BUSY_ITERATIONS, "some loop goes round and round without a pause"
+        assert self._turns < MAX_BUSY_ITERATIONS, "busy loop: the event loop never became idle"
         if self._threads or not timeout:
             return min(timeout, THREAD_POLL_INTERVAL)
         self.now += timeout
@@ -66,7 +66,7 @@ class _VirtualTimeSelector(selectors.EpollSelector):
 
 
 def _fail_on_blocked_loop(*_: object) -> None:
-    raise AssertionError("this loop goes round and round, and never gives way")
+    raise AssertionError("a task blocked the event loop without yielding")
 
 
 def run(work: Callable[[VirtualTimeLoop], Coroutine[Any, Any, None]], late: Callable[[], float] = lambda: 0.0) -> None:

@@ -25,7 +25,9 @@ def until(
         if value:
             return value
         if (passed := time.monotonic() - began) > timeout * load_factor():
-            raise AssertionError(f"not so after {passed:.0f} s: {what() if callable(what) else what} (last: {value!r})")
+            raise AssertionError(
+                f"timed out after {passed:.0f}s waiting until {what() if callable(what) else what} (last: {value!r})"
+            )
         sleep_between_polls(asked, every)
 
 
@@ -34,5 +36,5 @@ async def eventually(condition: Callable[[], bool], *, timeout: float = 30.0) ->
     began = time.monotonic()
     while not condition():
         if (passed := time.monotonic() - began) > timeout * load_factor():
-            raise AssertionError(f"not so after {passed:.0f} s")
+            raise AssertionError(f"timed out after {passed:.0f}s")
         await asyncio.sleep(0.005)

@@ -105,7 +105,7 @@ def launch(
         pid = _get_fork_server(preload).start(
             {"words": words, **place, **_process_attributes("/", env)}, [null.fileno(), log, log]
         )
-    assert os.waitpid(pid, 0)[1] == 0, f"{words} could not begin in the host"
+    assert os.waitpid(pid, 0)[1] == 0, f"failed to start {words} on the host"
 
 
 def _process_attributes(cwd: Any, env: Any) -> dict[str, Any]:
@@ -149,7 +149,7 @@ class _ForkServerClient:
         with self._turn:
             socket.send_fds(self._line, [json.dumps(wish).encode()], files)
             answer = self._line.recv(64)
-        assert answer, "the stock of loaded modules has ended"
+        assert answer, "the fork server exited"
         return int(answer)
 
 
@@ -286,7 +286,7 @@ def _set_up_child(wish: dict[str, Any], files: list[int]) -> None:
 
 
 def _enter_namespaces(namespaces: int, kinds: int) -> None:
-    assert ctypes.CDLL(None).setns(namespaces, kinds) == 0, "the namespace cannot be entered"
+    assert ctypes.CDLL(None).setns(namespaces, kinds) == 0, "failed to enter namespaces"
     os.close(namespaces)
 
 

@@ -37,9 +37,9 @@ class CurlResponse(NamedTuple):
 
 
 class ProxyTestbed:
-    """Controls a proxy: `lead` configures its services, and `get` runs curl locally or from `outside`.
+    """Controls a proxy: `set_services` configures its services, and `get` runs curl locally or from `outside`.
 
-    `folder` must be empty. `log` is the path of the access log.
+    `directory` must be empty. `log` is the path of the access log.
     """
 
     def __init__(self, where: Host, folder: Path, group: asyncio.TaskGroup, log: Path | None = None) -> None:

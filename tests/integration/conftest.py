@@ -30,7 +30,7 @@ def services(shoald: Daemon) -> Iterator[Services]:
     yield made
     made.remove_all()
     try:
-        until(lambda: not made.leftovers(before), "nothing is left of the services")
+        until(lambda: not made.leftovers(before), "the services' resources are removed")
     except AssertionError:
         assert made.leftovers(before) == []
     finally:
@@ -44,7 +44,9 @@ def no_leftovers(shoald: Daemon) -> Iterator[None]:
     until(lambda: predefined <= _list_resources(shoald), "the predefined networks exist")
     before = _list_resources(shoald)
     yield
-    until(lambda: _list_resources(shoald) == before, lambda: f"nothing is left: {_list_resources(shoald) ^ before}")
+    until(
+        lambda: _list_resources(shoald) == before, lambda: f"no resources are left: {_list_resources(shoald) ^ before}"
+    )
 
 
 def _list_resources(shoald: Daemon) -> set[str]:

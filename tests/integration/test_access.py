@@ -87,7 +87,7 @@ async def test_peer_route_access_matches_documentation(tmp_path: Path) -> None:
         app = stubbed_manager_app(server, tmp_path)
         routes = routes_of(app)
         assert documented_access_table() == format_access_table(routes), (
-            "routes came or went: python -m tests.harness.access"
+            "the routes have changed: run python -m tests.harness.access"
         )
         audiences = {
             line.split("`")[1].split()[-1]: line.split("|")[2].strip()
@@ -131,11 +131,11 @@ async def test_worker_can_change_only_its_own_images_and_network() -> None:
         ):
             for content in "ab":
                 await post(one, PUT_MANIFEST, push_request(one, content))
-            with pytest.raises(Forbidden, match="app:1 was pushed on node"):
+            with pytest.raises(Forbidden, match="app:1 was pushed from node"):
                 await post(other, PUT_MANIFEST, push_request(other, "c"))
             await post(other, PUT_MANIFEST, push_request(other, "b"))  # a no-op
             await post(chief, PUT_MANIFEST, push_request(chief, "c"))
-            with pytest.raises(Forbidden, match="can repair its own network only"):
+            with pytest.raises(Forbidden, match="can only repair its own network"):
                 await post(one, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))
             await post(one, CLUSTER_DOCTOR_PATH, DiagnosisRequest())
             await post(chief, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))

@@ -247,7 +247,7 @@ def test_archive_download_completes_after_container_removal(shoald: Daemon, runn
     volume = Path(shoald.ask("/containers/going/json")["Mounts"][0]["Source"])
     until(
         lambda: len(list(volume.iterdir())) == 30 and all(file.stat().st_size == 1 << 20 for file in volume.iterdir()),
-        "all",
+        "all files are written",
     )
     root = shoald.root / "rootfs" / shoald.ask("/containers/going/json")["Id"]
     volumes = _volumes(shoald)
@@ -265,8 +265,8 @@ def test_archive_download_completes_after_container_removal(shoald: Daemon, runn
         assert shoald.docker("ps", "-aq", "--filter", "name=going") == ""
         with tarfile.open(fileobj=io.BytesIO(begun + file.read())) as tar:
             assert len([member for member in tar if member.size == 1 << 20]) == 30
-    until(lambda: not root.exists(), "the last reader takes it away")
-    until(lambda: len(volumes - _volumes(shoald)) == 1, "and its anonymous volume")
+    until(lambda: not root.exists(), "the root file system is removed after the download")
+    until(lambda: len(volumes - _volumes(shoald)) == 1, "the anonymous volume is removed")
 
 
 def _volumes(shoald: Daemon) -> set[str]:

@@ -45,7 +45,7 @@ def test_attached_containers_and_services_resolve_each_other(services: Services,
     ):
         [task] = services.until_running("web", 1)
         container = task["Status"]["ContainerStatus"]["ContainerID"]
-        until(lambda: fetch_from(services, "own", "web"), "the guest reaches the service")
+        until(lambda: fetch_from(services, "own", "web"), "the container reaches the service")
         assert {fetch_from(services, container, name).strip() for name in ("own", "alias")} == {"own"}
         on_mesh = json.loads(services.daemon.docker("network", "inspect", "--verbose", mesh))[0]
         assert {c["Name"] for c in on_mesh["Containers"].values()} == {"own", task_name(task, "web")}
@@ -72,7 +72,7 @@ def test_attached_container_keeps_network_and_address_after_daemon_kill(services
         assert "is in use by container" in refused.stderr
         assert daemon.docker("network", "prune", "--force").strip() == ""
         daemon.docker("restart", "-t", "0", "own")
-        until(lambda: fetch_from(services, "own", "own"), "it serves again")
+        until(lambda: fetch_from(services, "own", "own"), "the container responds after its restart")
 
 
 def test_connecting_and_disconnecting(services: Services, mesh: str) -> None:
@@ -84,7 +84,7 @@ def test_connecting_and_disconnecting(services: Services, mesh: str) -> None:
         daemon.docker("stop", "-t", "0", "late")
         daemon.docker("network", "connect", mesh, "late")
         daemon.docker("start", "late")
-        until(lambda: fetch_from(services, "own", "late"), "it is on the network from its start")
+        until(lambda: fetch_from(services, "own", "late"), "the container is reachable on the overlay network")
 
 
 def test_non_attachable_network_rejects_containers(services: Services) -> None:

@@ -50,9 +50,11 @@ def test_mutating_requests_are_logged_without_secrets(shoald: Daemon, file: Path
     assert made["seconds"] > 0
     assert wait_for_entry(file, "POST", "/containers/one/exec")["status"] == 201
     assert wait_for_entry(file, "DELETE", "/containers/one")["status"] == 204
-    until(lambda: any(one.get("name") == "two" for one in read_entries(file)), "the last request is noted")
-    assert {one["method"] for one in read_entries(file)[earlier:]} == {"POST", "DELETE"}, "reading is no change"
-    assert "/grpc" not in {one["path"] for one in read_entries(file)}, "HTTP/2 brought something else"
+    until(lambda: any(one.get("name") == "two" for one in read_entries(file)), "the last request is logged")
+    assert {one["method"] for one in read_entries(file)[earlier:]} == {"POST", "DELETE"}, (
+        "read-only requests must not be logged"
+    )
+    assert "/grpc" not in {one["path"] for one in read_entries(file)}, "an HTTP/2 request was logged as gRPC"
     assert not [secret for secret in ("hidden", "unseen") if secret in file.read_text()]
     assert file.stat().st_mode & 0o777 == 0o600
 
@@ -94,7 +96,7 @@ def test_audit_entries_are_delivered_once_syslog_is_available(tmp_path: Path) ->
     where = tmp_path / "log"
     with daemon("--audit-log", f"syslog:unixgram://{where}") as made:
         made.docker("volume", "create", "early")
-        until(lambda: "cannot be written" in made.log.read_text(), "the daemon says that nobody takes its lines")
+        until(lambda: "failed to write log" in made.log.read_text(), "the daemon logs that syslog is unavailable")
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as server:
             server.settimeout(60)
             server.bind(str(where))

@@ -32,19 +32,29 @@ def test_custom_metric_scales_service_from_and_to_zero(shoald: Daemon, services:
     shoald.shoal(*create, "--name", "mail", "--replicas", "0", "--autoscale", rule, "busybox", "sleep", "100000")
     own = "max=9,url=http://localhost/metrics,metric=jobs,per-task=4"
     shoald.shoal(*create, "--name", "worker", "--autoscale", own, "busybox", *serve)
-    until(lambda: replica_count(shoald, "mail") == 4, "the queue has its tasks", timeout=90, every=0.2)
-    until(lambda: replica_count(shoald, "worker") > 1, "tasks say how much they do", timeout=90, every=0.2)
-    assert inspect_service(shoald, "worker")["Scaling"]["Why"] == "jobs at 7 for each task, wanted 4"
-    (tmp_path / "length").write_text("0\n")
-    until(lambda: replica_count(shoald, "mail") == 0, "without work there are no tasks", timeout=90, every=0.2)
-    (tmp_path / "length").write_text("many\n")
-    told = "http://queue/length: 'many' is no number"
     until(
-        lambda: inspect_service(shoald, "mail")["Scaling"].get("Trouble") == told, "it is said", timeout=90, every=0.2
+        lambda: replica_count(shoald, "mail") == 4, "the service scales up with the queue length", timeout=90, every=0.2
+    )
+    until(
+        lambda: replica_count(shoald, "worker") > 1,
+        "the service scales up with its tasks' metric",
+        timeout=90,
+        every=0.2,
+    )
+    assert inspect_service(shoald, "worker")["Scaling"]["Why"] == "jobs at 7 per task, target 4"
+    (tmp_path / "length").write_text("0\n")
+    until(lambda: replica_count(shoald, "mail") == 0, "the service scales to zero", timeout=90, every=0.2)
+    (tmp_path / "length").write_text("many\n")
+    told = "http://queue/length: 'many' is not a number"
+    until(
+        lambda: inspect_service(shoald, "mail")["Scaling"].get("Trouble") == told,
+        "the error is reported",
+        timeout=90,
+        every=0.2,
     )
     assert told in shoald.shoal("service", "ps", "mail").stderr
     (tmp_path / "length").write_text("3\n")
-    until(lambda: replica_count(shoald, "mail") == 1, "work brings a task", timeout=90, every=0.2)
+    until(lambda: replica_count(shoald, "mail") == 1, "the service scales up from zero", timeout=90, every=0.2)
     services.remove_all()
     shoald.docker("network", "rm", "work")
 
@@ -54,7 +64,7 @@ def test_service_scales_up_and_down_with_cpu_load(shoald: Daemon, services: Serv
     rule = ("--autoscale", "max=3,cpu=100%,down-after=1s", "--reserve-cpu", "0.02", "--detach", *FAST_RESTART_FLAGS)
     mount = ("--mount", f"type=bind,source={tmp_path},target=/load")
     shoald.shoal("service", "create", "--name", "web", *rule, *mount, "busybox", "sh", "-c", BUSY)
-    until(lambda: replica_count(shoald) == 3, "the load has its tasks", timeout=90, every=0.2)
+    until(lambda: replica_count(shoald) == 3, "the service scales up", timeout=90, every=0.2)
     assert "CPU at" in inspect_service(shoald)["Scaling"]["Why"]
     (tmp_path / "on").unlink()
-    until(lambda: replica_count(shoald) == 1, "one is enough again", timeout=90, every=0.2)
+    until(lambda: replica_count(shoald) == 1, "the service scales down", timeout=90, every=0.2)

@@ -75,7 +75,7 @@ def test_cluster_is_restored_from_backup_without_restarting_tasks(tmp_path: Path
         refused = fresh.shoal(
             "cluster", "restore", "--passphrase-file", write_passphrase_file(tmp_path, "wrong"), str(file)
         )
-        assert "this passphrase does not open the backup" in refused.stderr
+        assert "cannot decrypt the backup: incorrect passphrase" in refused.stderr
         refused = first.shoal("cluster", "restore", "--passphrase-file", key, str(file))
         assert "already part of a swarm" in refused.stderr
 
@@ -88,7 +88,7 @@ def test_cluster_is_restored_from_backup_without_restarting_tasks(tmp_path: Path
         assert own not in ids
         assert {one["ID"] for one in made.nodes(fresh)} == {*ids, own}
         made.until_nodes(fresh, 3, managers=1)
-        until(lambda: is_worker(other), "it is a worker now", every=0.1)
+        until(lambda: is_worker(other), "the former manager is a worker", every=0.1)
         after = Services(fresh)
         try:
             after.until_running("web", 2)
@@ -111,17 +111,17 @@ def test_standalone_node_can_be_backed_up_and_restored(tmp_path: Path) -> None:
         one, fresh = two.daemons
         one.docker("secret", "create", "pass", "-", stdin="hush")
         file = tmp_path / "cluster.backup"
-        assert "a passphrase is needed" in one.shoal("cluster", "backup", str(file)).stderr
+        assert "a passphrase is required" in one.shoal("cluster", "backup", str(file)).stderr
         told = one.shoal("cluster", "backup", "--unsealed", str(file))
-        assert "not sealed" in told.stderr
+        assert "not encrypted" in told.stderr
         fresh.docker("load", "-i", str(busybox_archive()))
         services = Services(fresh)
         with services.service("own"):
             refused = fresh.shoal("cluster", "restore", str(file))
-            assert "1 services of its own, which restoring would remove" in refused.stderr
+            assert "1 services of its own, which restoring would delete" in refused.stderr
         services.close()
         file.write_bytes(file.read_bytes()[:-1])
-        assert "is damaged" in fresh.shoal("cluster", "restore", str(file)).stderr
+        assert "is corrupt" in fresh.shoal("cluster", "restore", str(file)).stderr
         assert one.shoal("cluster", "backup", "--unsealed", str(file)).returncode == 0
         place = ("--listen-addr", "0.0.0.0:2400", "--advertise-addr", f"{fresh.address}:2400")
         told = fresh.shoal("cluster", "restore", *place, str(file))
@@ -156,7 +156,7 @@ def test_force_new_cluster_recovers_from_quorum_loss() -> None:
         made.join(fresh, "manager")
         made.until_nodes(left, 3, managers=2)
         gone.start()
-        until(lambda: "was removed. Let it leave and join again" in gone.log.read_text(), "its session is refused")
+        until(lambda: "removed from this cluster" in gone.log.read_text(), "its session is refused")
         assert gone.docker_result("service", "create", "--detach", "busybox").returncode != 0
         gone.docker("swarm", "leave", "--force")
         made.join(gone, "manager")

@@ -124,7 +124,7 @@ async def test_only_the_maintaining_node_may_remove_backups(world: BackupCluster
     with pytest.raises(Forbidden):
         await retention.forget_expired(world.restic("c"), PATH, TAG, {"last": 1})
     assert len(a.files("snapshots")) == 2
-    with pytest.raises(Unavailable, match="old backups stay while a node is away: b"):
+    with pytest.raises(Unavailable, match="cannot delete old backups while a node is unavailable: b"):
         await retention.forget_expired(world.restic("a", away="b"), PATH, TAG, {"last": 1})
 
     await world.level()
@@ -156,7 +156,7 @@ async def test_sync_copies_missed_backups_in_both_directions(world: BackupCluste
         await world.save(restic)
         assert [remote.node.host for remote in restic.failed_nodes] == [away]
     found = msgspec.json.decode(await world.restic("c").run("snapshots", "--json"))
-    assert len(found) == 2, "whoever asks finds all"
+    assert len(found) == 2, "a client must see the snapshots of all nodes"
     assert len(await world.level()) == 2
     assert world.nodes["a"].files("data") == world.nodes["b"].files("data")
     for away in ("a", "b"):
@@ -196,7 +196,7 @@ async def test_full_disk_is_reported_and_keeps_existing_backups(
         steps.require_free_space(place, size + (1 << 60 if size > 50_000 else 0), what)
 
     monkeypatch.setattr(repo_store, "require_free_space", check)
-    with pytest.raises(NoSpace, match="too few for a backup: free some space"):
+    with pytest.raises(NoSpace, match="not enough disk space for a backup .*: free some space"):
         await world.save(world.restic("c"))
     monkeypatch.undo()
     assert not any(world.nodes[id].files("locks") for id in "ab")
@@ -206,7 +206,7 @@ async def test_full_disk_is_reported_and_keeps_existing_backups(
 
 async def test_different_repositories_are_not_merged(world: BackupCluster) -> None:
     shutil.rmtree(world.nodes["b"].folder / "repositories/spare")
-    with pytest.raises(Unavailable, match="a part of the backups is on a node that is away"):
+    with pytest.raises(Unavailable, match="required backup data may be on an unavailable node"):
         await world.restic("c", away="a").run("cat", "config", "--no-lock")
     repository = world.nodes["b"].folder / "repositories/spare"
     repository.mkdir()

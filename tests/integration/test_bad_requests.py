@@ -58,7 +58,7 @@ def send_request(
             "invalid Annotations: the empty string",
         ),
         ("POST", "/containers/nope/start?checkpoint=one", None, 400, "checkpoints are not supported"),
-        ("GET", "/containers/nope/checkpoints", None, 400, "checkpoints of containers are not supported"),
+        ("GET", "/containers/nope/checkpoints", None, 400, "container checkpoints are not supported"),
         ("POST", "/images/create?fromImage=localhost:9/x&platform=foo", None, 400, "platform"),
         ("POST", "/images/create?fromSrc=-&platform=foo", None, 400, "platform"),
         ("POST", "/images/busybox/tag?repo=sha256&tag=abc", None, 400, "ambiguous tag"),
@@ -91,7 +91,7 @@ def send_request(
         ("GET", "/tasks/nope", None, 404, "nope"),
         ("POST", "/secrets/create", b'{"Name": "a/b"}', 400, "name"),
         ("GET", "/secrets/nope", None, 404, "secret nope not found"),
-        ("POST", "/auth", b'{"username": ""}', 400, "user name"),
+        ("POST", "/auth", b'{"username": ""}', 400, "username"),
         ("POST", "/exec/nope/start", b"{}", 404, "No such exec instance"),
         ("POST", "/exec/nope/resize?w=5", None, 400, 'invalid resize height "": invalid syntax'),
         ("POST", "/exec/nope/resize?h=5&w=many", None, 400, 'invalid resize width "many": invalid syntax'),
@@ -123,8 +123,8 @@ def test_unknown_fields_are_ignored_with_a_warning(shoald: Daemon) -> None:
     assert (status, made["Warnings"]) == (
         201,
         [
-            "unknown field 'VolumesFrom' in the request's body: it is ignored",
-            "unknown field 'HostConfig.Memori' in the request's body: it is ignored",
+            "ignoring unknown field 'VolumesFrom' in the request body",
+            "ignoring unknown field 'HostConfig.Memori' in the request body",
         ],
     )
     assert send_request(shoald, "GET", f"/containers/{made['Id']}/json")[1]["HostConfig"]["Memory"] == 9000000

@@ -259,7 +259,7 @@ def test_copy_cannot_escape_context_or_rootfs(builds: BuildClient) -> None:
 def test_copy_rejects_file_and_directory_conflicts(builds: BuildClient) -> None:
     files = {"d": None, "d/etc": b"x", "f": b"x"}
     assert "cannot overwrite directory" in builds.fails("FROM busybox\nCOPY d /\n", files)["message"]
-    assert "is no folder" in builds.fails("FROM busybox\nCOPY f /bin/busybox/\n", files)["message"]
+    assert "is not a directory" in builds.fails("FROM busybox\nCOPY f /bin/busybox/\n", files)["message"]
     assert "must be a directory" in builds.fails("FROM busybox\nCOPY f d /x\n", files)["message"]
 
 
@@ -287,7 +287,7 @@ def test_add_rejects_archive_that_escapes_its_destination(builds: BuildClient) -
     for name in ("../up", "/../../up"):
         with pytest.raises(BuildError, match=r"contains '\.\.'"):
             builds.build("FROM busybox\nADD a.tar /x/\n", {"a.tar": layer({name: b"x"})})
-    with pytest.raises(BuildError, match="a link that leads nowhere"):
+    with pytest.raises(BuildError, match="is a dangling symbolic link"):
         builds.build("FROM busybox\nADD a.tar /x/\n", {"a.tar": layer({"l": "/etc", "l/f": b"x"})})
 
 
@@ -298,7 +298,8 @@ def site(shoald: Daemon, tmp_path: Path) -> Iterator[str]:
     command = ["nsenter", f"--net=/run/netns/{shoald.outside}", "--", "busybox", "httpd", "-f", "-h", str(tmp_path)]
     process = subprocess.Popen([*command, "-p", f"{shoald.outside_address}:8080"])
     until(
-        lambda: "busybox" in run("nsenter", f"--net=/run/netns/{shoald.outside}", "--", "ss", "-ltnp"), "it is served"
+        lambda: "busybox" in run("nsenter", f"--net=/run/netns/{shoald.outside}", "--", "ss", "-ltnp"),
+        "the web server is listening",
     )
     yield f"http://{shoald.outside_address}:8080"
     process.kill()
@@ -314,7 +315,7 @@ def test_add_downloads_url(builds: BuildClient, site: str) -> None:
     assert builds.build(text).cached == 2
     bad = f"FROM busybox\nADD --checksum=sha256:{digest[::-1]} {site}/file.txt /x/\n"
     assert "digest mismatch" in builds.fails(bad)["message"]
-    assert "answered 404" in builds.fails(f"FROM busybox\nADD {site}/none /x\n")["message"]
+    assert "responded with status 404" in builds.fails(f"FROM busybox\nADD {site}/none /x\n")["message"]
 
 
 def test_add_clones_git_repository(builds: BuildClient, site: str, tmp_path: Path) -> None:
@@ -335,15 +336,15 @@ ADD {site}/r.git?ref=v1&subdir=sub /s/
 """
     built = builds.build(text)
     assert builds.run(built, "cat /a/sub/f /s/f; ls -A /a; ls -A /k") == "from gitfrom gitsub\n.git\nsub\n"
-    assert "fetching" in builds.fails(f"FROM busybox\nADD {site}/r.git#none /a\n")["message"]
+    assert "failed to fetch" in builds.fails(f"FROM busybox\nADD {site}/r.git#none /a\n")["message"]
     other = f"FROM busybox\nADD --checksum={commit[::-1]} {site}/r.git#main /a\n"
-    assert f"has the commit {commit}" in builds.fails(other)["message"]
+    assert f"is at commit {commit}" in builds.fails(other)["message"]
 
 
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        ("ADD --checksum=sha256:00 https://example.com/x.git /x", "is no commit"),
+        ("ADD --checksum=sha256:00 https://example.com/x.git /x", "invalid commit"),
         ("COPY http://example.com/x /x", "can't be a URL"),
         ("ADD --checksum=sha256:00 f /x", "local sources"),
     ],
@@ -507,9 +508,9 @@ def test_build_with_separately_uploaded_context_can_be_canceled(shoald: Daemon, 
     with ThreadPoolExecutor() as pool:
         build = pool.submit(shoald.curl, "/build?version=2&buildid=b&remote=upload-request", "-X", "POST")
         assert shoald.curl("/build?version=2&buildid=upload-request:b", *body) == ""
-        until(lambda: "sleep\x003333" in command_lines(), "the command runs")
+        until(lambda: "sleep\x003333" in command_lines(), "the RUN command has started")
         shoald.curl("/build/cancel?id=b", "-X", "POST")
-        assert "the build was cancelled" in build.result(20)
+        assert "build canceled" in build.result(20)
     assert "sleep\x003333" not in command_lines()
 
 
@@ -592,9 +593,9 @@ def test_invalid_dockerfile_is_rejected_before_building(builds: BuildClient, tex
 
 def test_invalid_build_request_is_rejected(builds: BuildClient, shoald: Daemon) -> None:
     for query, words in (
-        ("outputs=x", "outputs are not supported"),
+        ("outputs=x", "outputs require BuildKit"),
         ("colour=red&platform=x/y/z/a", "invalid platform"),
-        ("version=3", "1 is the classic one"),
+        ("version=3", "unsupported builder version"),
         ("memory=1", "memory"),
         ("platform=what/is/this/now", "invalid platform"),
         ("buildargs=[]", "invalid request"),

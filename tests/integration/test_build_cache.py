@@ -132,7 +132,7 @@ def test_pruning(builds: BuildClient, shoald: Daemon) -> None:
     kept = builds.build("FROM busybox\nRUN echo image > /image\n", tag="kept:1")
     big = "RUN dd if=/dev/zero of=/big bs=1M count=3 2>/dev/null"
     builds.fails(f"FROM busybox\n{big}\nRUN --mount=type=cache,target=/c echo x > /c/x\nRUN false\n")
-    until(lambda: any(row["Size"] >= 3 << 20 for row in builds.cache()), "sizes are counted")
+    until(lambda: any(row["Size"] >= 3 << 20 for row in builds.cache()), "the cache reports its sizes")
     shared = {row["ID"] for row in builds.cache() if row["Shared"]}
     old = "/build/prune?filters=" + quote('{"until": ["24h"]}')
     assert json.loads(shoald.curl(old, "-X", "POST")) == {"CachesDeleted": None, "SpaceReclaimed": 0}

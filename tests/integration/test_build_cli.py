@@ -74,7 +74,7 @@ def test_named_build_contexts(shoald: Daemon, tmp_path: Path) -> None:
     found = _run_image(shoald, "more", "find", "/b", "/c", "-type", "f").split()
     assert sorted(found) == ["/b/sub/kept", "/c/Dockerfile", "/c/own"]
     done = shoald.shoal("build", "--build-context", "a=./nowhere", str(context))
-    assert (done.returncode, "the build context a at './nowhere' is not there" in done.stderr) == (1, True)
+    assert (done.returncode, "build context a not found at './nowhere'" in done.stderr) == (1, True)
 
 
 def test_ssh_key_is_forwarded_through_a_temporary_agent(shoald: Daemon, tmp_path: Path) -> None:
@@ -88,7 +88,7 @@ def test_ssh_key_is_forwarded_through_a_temporary_agent(shoald: Daemon, tmp_path
         [sys.executable, "-m", "shoal", "-H", shoald.url, "build", "--ssh", f"default={tmp_path}/key", str(context)],
         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, cwd=REPO,
     )  # fmt: skip
-    until(lambda: "sleep\x004445" in command_lines(), "the command runs")
+    until(lambda: "sleep\x004445" in command_lines(), "the RUN command has started")
     (path,) = (shoald.root / "build" / "work").glob("*/agent-0")
     for _ in range(2):
         with socket.socket(socket.AF_UNIX) as agent:
@@ -100,7 +100,7 @@ def test_ssh_key_is_forwarded_through_a_temporary_agent(shoald: Daemon, tmp_path
     assert agent_arguments in command_lines()
     client.send_signal(signal.SIGINT)
     client.wait(20)
-    until(lambda: agent_arguments not in command_lines(), "the agent has ended")
+    until(lambda: agent_arguments not in command_lines(), "the agent has exited")
 
 
 def test_build_secret_is_not_written_to_disk(shoald: Daemon, tmp_path: Path) -> None:
@@ -198,11 +198,11 @@ def test_killing_the_client_cancels_the_build(shoald: Daemon, tmp_path: Path) ->
     assert client.stderr is not None
     while b"begun" not in client.stderr.readline():
         pass
-    until(lambda: "sleep\x006666" in command_lines(), "the command runs")
+    until(lambda: "sleep\x006666" in command_lines(), "the RUN command has started")
     client.kill()
     client.wait()
     client.stderr.close()
-    until(lambda: "sleep\x006666" not in command_lines(), "the command is gone")
+    until(lambda: "sleep\x006666" not in command_lines(), "the RUN command has exited")
 
 
 def test_builder_prune_reclaims_cache(shoald: Daemon, tmp_path: Path) -> None:

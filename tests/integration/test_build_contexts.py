@@ -105,15 +105,18 @@ def test_cached_context_supports_concurrent_builds_and_prune(shoald: Daemon, bui
         rows = shoald.ask("/system/df", type="build-cache")["BuildCache"] or []
         return [row["Size"] for row in rows if context.name in row["Description"]]
 
-    until(lambda: sizes() and min(sizes()) > 600, "the kept folders are counted")
-    until(lambda: shoald.ask("/build/prune", "POST") and not sizes(), "they are pruned")
+    until(lambda: sizes() and min(sizes()) > 600, "the cached contexts report their sizes")
+    until(lambda: shoald.ask("/build/prune", "POST") and not sizes(), "the cached contexts are pruned")
     assert build() == image
 
 
 def test_rejected_transfer_leaves_no_cached_context(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "body").write_bytes(encode_record(b"FROM scratch") + b"\0\0\0\x09")
     assert "complete" in shoald.curl("/shoal/v1/build?folder=refused", "--data-binary", f"@{tmp_path}/body")
-    until(lambda: "refused" not in str(shoald.ask("/system/df", type="build-cache")["BuildCache"]), "it is gone")
+    until(
+        lambda: "refused" not in str(shoald.ask("/system/df", type="build-cache")["BuildCache"]),
+        "the cached context is removed",
+    )
 
 
 def test_shoal_build_detects_change_with_unchanged_mtime(shoald: Daemon, context: Path) -> None:
@@ -148,7 +151,7 @@ def test_cached_context_recovers_from_crash_during_transfer(context: Path) -> No
             file.truncate(2 << 30)
         command = [sys.executable, "-m", "shoal", "-H", own.url, "build", "-q", str(context)]
         with subprocess.Popen(command, cwd=REPO, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
-            until(lambda: any(own.root.glob("build/caches/*/data/files/d/large")), "the transfer has begun")
+            until(lambda: any(own.root.glob("build/caches/*/data/files/d/large")), "the transfer has started")
             own.kill()
         assert client.returncode
         (context / "d/large").unlink()
@@ -195,13 +198,17 @@ def test_repeated_context_archive_builds_correctly(shoald: Daemon, size: int) ->
 @pytest.mark.parametrize(
     ("query", "body", "told"),
     [
-        ("", b"", "folder=…"),
-        ("?folder=x", b"\0\0\0\x09FROM", "ends before Dockerfile does"),
-        ("?folder=x", encode_record(b"FROM scratch") + b"\0\0\0\x09", "before they were complete"),
+        ("", b"", "missing required parameter 'folder'"),
+        ("?folder=x", b"\0\0\0\x09FROM", "unexpected end of the request body while reading Dockerfile"),
+        (
+            "?folder=x",
+            encode_record(b"FROM scratch") + b"\0\0\0\x09",
+            "closed the file transfer before it was complete",
+        ),
         (
             "?folder=x",
             encode_record(b"FROM scratch") + encode_transfer_header(encode_record(b"?"), ()),
-            "cannot be read",
+            "invalid file listing from the client",
         ),
     ],
 )

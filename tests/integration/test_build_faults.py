@@ -64,7 +64,7 @@ def test_daemon_crash_during_build_leaks_and_corrupts_nothing(builds: BuildClien
         shoald.kill()
         client.wait(30)
         shoald.start()
-        until(lambda: _build_leftovers(shoald) == [], "nothing is left of the build")
+        until(lambda: _build_leftovers(shoald) == [], "the build is cleaned up")
         assert _corrupt_blobs(shoald.root) == []
         assert shoald.snapshot().mounts == mounts
     built = builds.build(DOCKERFILE, context, tag="faults:1")
@@ -83,7 +83,7 @@ def test_build_fails_cleanly_on_full_disk(tmp_path: Path) -> None:
             big = {"f": os.urandom(20 << 20)}
             detail = builds.fails("FROM busybox\nCOPY f /1\nCOPY f /2\n", big)
             assert "no space left" in detail["message"].lower()
-            until(lambda: _build_leftovers(small) == [], "nothing is left of the build")
+            until(lambda: _build_leftovers(small) == [], "the build is cleaned up")
             small.curl("/build/prune?all=1", "-X", "POST")
             assert builds.run(builds.build("FROM busybox\nRUN echo fine > /f\n"), "cat /f") == "fine\n"
             builds.close()

@@ -175,7 +175,7 @@ def test_build_is_cleaned_up_after_client_disconnects(builds: BuildClient, shoal
     assert _leftovers(shoald)
     client.kill()
     client.communicate()
-    until(lambda: not _leftovers(shoald), "nothing is left of the build")
+    until(lambda: not _leftovers(shoald), "the build is cleaned up")
     until(lambda: before.differences(shoald.snapshot()) == [], "mounts, links, cgroups and processes are as before")
 
 
@@ -189,6 +189,6 @@ def test_build_is_cleaned_up_after_daemon_crash(builds: BuildClient, shoald: Dae
     client.communicate()
     assert _leftovers(shoald)
     shoald.start()
-    until(lambda: not _leftovers(shoald), "nothing is left of the build")
+    until(lambda: not _leftovers(shoald), "the build is cleaned up")
     until(lambda: not _leaked_resources(before, shoald.snapshot()), "mounts, links and cgroups are as before")
     assert builds.build(text).cached == 1

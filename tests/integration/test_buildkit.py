@@ -173,7 +173,7 @@ def test_build_from_git_repository(buildx: Buildx, context: Path) -> None:
         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
     )  # fmt: skip
     try:
-        until(lambda: _is_listening(buildx.shoald, 9418), "git's server listens")
+        until(lambda: _is_listening(buildx.shoald, 9418), "the git daemon is listening")
         buildx.build("-t", "cloned", "git://127.0.0.1/r#v1:web")
         assert buildx.output("cloned", "ls", "-A", "/w") == "Dockerfile\nf\n"
         further = ("--build-context", "far=git://127.0.0.1/r?tag=v1&subdir=web")
@@ -185,7 +185,7 @@ def test_build_from_git_repository(buildx: Buildx, context: Path) -> None:
         assert baked.returncode == 0, baked.stderr
         assert buildx.output("baked", "ls", "-A", "/w") == "Dockerfile\nf\n"
         done = buildx.run("build", "git://127.0.0.1/r#nothing")
-        assert "fetching git://127.0.0.1/r failed" in done.stderr
+        assert "failed to fetch git://127.0.0.1/r" in done.stderr
     finally:
         server.terminate()
         server.wait()
@@ -201,7 +201,7 @@ def test_ssh_agent_is_forwarded(buildx: Buildx, context: Path, tmp_path: Path) -
     (tmp_path / "key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()))
     _write_files(context, Dockerfile='FROM busybox\nRUN --mount=type=ssh test -S "$SSH_AUTH_SOCK" && sleep 4444\n')
     client = buildx.start("build", "--ssh", f"default={tmp_path}/key", str(context))
-    until(lambda: "sleep\x004444" in command_lines(), "the command runs", timeout=30)
+    until(lambda: "sleep\x004444" in command_lines(), "the RUN command has started", timeout=30)
     (socket_path,) = (buildx.shoald.root / "build" / "work").glob("*/agent-0")
     with socket.socket(socket.AF_UNIX) as agent:
         agent.connect(str(socket_path))
@@ -227,12 +227,12 @@ def test_local_and_tar_outputs_are_exported(buildx: Buildx, context: Path, tmp_p
 def test_interrupted_build_is_cleaned_up(buildx: Buildx, context: Path) -> None:
     _write_files(context, Dockerfile="FROM busybox\nRUN sleep 7777\n")
     client = buildx.start("build", str(context))
-    until(lambda: "sleep\x007777" in command_lines(), "the command runs", timeout=30)
+    until(lambda: "sleep\x007777" in command_lines(), "the RUN command has started", timeout=30)
     client.send_signal(signal.SIGINT)
     client.wait(20)
-    until(lambda: "sleep\x007777" not in command_lines(), "the command is gone")
+    until(lambda: "sleep\x007777" not in command_lines(), "the RUN command has exited")
     work = buildx.shoald.root / "build" / "work"
-    until(lambda: not list(work.iterdir()), "the builder's folders are gone")
+    until(lambda: not list(work.iterdir()), "the builder's work directories are removed")
 
 
 def test_buildx_inspect_and_ls_show_the_builder(buildx: Buildx) -> None:
@@ -254,7 +254,7 @@ def test_buildx_du_and_prune(buildx: Buildx, context: Path) -> None:
     assert pruned.returncode == 0, pruned.stderr
     assert "Total:\t0B" not in pruned.stdout
     assert "Total:\t\t0B" in buildx.run("buildx", "du").stdout
-    assert "is not supported" in buildx.run("buildx", "du", "--filter", "odd=1").stderr
+    assert "invalid cache filter" in buildx.run("buildx", "du", "--filter", "odd=1").stderr
 
 
 @pytest.mark.parametrize(
@@ -288,7 +288,7 @@ def test_daemon_shutdown_during_build_is_clean(context: Path, tmp_path: Path) ->
     with daemon() as made:
         made.docker("load", "-i", str(busybox_archive()))
         client = Buildx(made, tmp_path).start("build", str(context))
-        until(lambda: "sleep\x005555" in command_lines(), "the command runs", timeout=30)
+        until(lambda: "sleep\x005555" in command_lines(), "the RUN command has started", timeout=30)
         assert made.stop() == 0
         assert client.wait(20) == 1
         assert "sleep\x005555" not in command_lines()

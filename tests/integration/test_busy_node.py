@@ -41,7 +41,7 @@ class InProcessManager:
             self._task = asyncio.create_task(manager.daemon.run(self._settings, start, _no_updates))
 
     def update(self, identity: Identity) -> None:
-        raise AssertionError("a node that is alone has no certificate")
+        raise AssertionError("a standalone node has no certificate")
 
     async def wait_stopped(self) -> None:
         if self._task is not None:

@@ -2,7 +2,7 @@
 
 from tests.harness.services import Services
 
-APPROVAL_PROMPT = "1 of 3 tasks has the new version, the others wait for approval: shoal service approve web"
+APPROVAL_PROMPT = "1 of 3 tasks has the new version; the rest are waiting for approval: shoal service approve web"
 
 
 def versions(services: Services) -> list[str]:
@@ -52,5 +52,5 @@ def test_canary_is_promoted_automatically_after_delay(services: Services) -> Non
     told = services.daemon.shoal(
         "service", "update", "--update-canary", "1", "--update-then", "2s", "--env-add", "V=2", "web"
     )
-    assert (told.returncode, "the others follow at" in told.stdout) == (0, True), told
+    assert (told.returncode, "the rest will be updated at" in told.stdout) == (0, True), told
     assert versions(services) == ["V=2"] * 3

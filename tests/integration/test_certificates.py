@@ -93,10 +93,10 @@ async def test_older_manager_cannot_join_cluster_that_uses_newer_features(server
     """An older node does not advertise its supported features."""
     await server.put(Receiver(id="r", spec=ReceiverSpec(name="ops")))
     with pytest.raises(
-        Conflict, match=r"node old is of an earlier release, which knows no receivers of messages \(ops\)"
+        Conflict, match=r"node old runs an older release that does not support notification receivers \(ops\)"
     ):
-        await server.join("manager", hostname="old", knows=LEGACY_FEATURES)
-    assert (await server.join("worker", hostname="old", knows=LEGACY_FEATURES)).role == "worker"
+        await server.join("manager", hostname="old", features=LEGACY_FEATURES)
+    assert (await server.join("worker", hostname="old", features=LEGACY_FEATURES)).role == "worker"
     assert (await server.join("manager", hostname="new")).role == "manager"
 
 
@@ -111,7 +111,7 @@ async def test_impostor_serving_the_real_root_fails_tls_verification(server: Man
     server.tls.reload(impostor)
     root = await requests.fetch_root(server.address, server.tokens.worker)
     assert root == real
-    with pytest.raises(Unavailable, match=r"cannot be asked.*certificate"):
+    with pytest.raises(Unavailable, match=r"is unreachable.*certificate"):
         await requests.request_join(server.address, root, JoinRequest(token="secret", csr=""))
 
 
@@ -146,7 +146,7 @@ async def test_invalid_join_request_creates_no_node(
 
 async def test_unreachable_manager_raises_unavailable(server: Manager) -> None:
     address = f"127.0.0.1:{free_port()}"
-    with pytest.raises(Unavailable, match=f"the manager at {address} cannot be asked"):
+    with pytest.raises(Unavailable, match=f"the manager at {address} is unreachable"):
         await requests.fetch_root(address, server.tokens.worker)
 
 
@@ -169,7 +169,7 @@ async def test_renewal_keeps_existing_connections_open(server: Manager) -> None:
 
 async def test_requests_without_certificate_are_unauthorized(server: Manager) -> None:
     for path in (attachment_api.ATTACHMENTS_PATH, STATUS, RAFT_STREAM_PATH, "/nowhere"):
-        with pytest.raises(Unauthorized, match="certificate is needed"):
+        with pytest.raises(Unauthorized, match="node certificate required"):
             await requests.call_manager_once("GET", server.address, path, pinned_context(server.identity.roots))
     with pytest.raises(Unauthorized):
         await requests.request_renewal(
@@ -199,7 +199,7 @@ async def test_unauthenticated_connections_time_out(server: Manager, monkeypatch
     reader, slow = await connect(nobody)
     slow.write(f"POST {requests.JOIN_PATH} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n{{".encode())
     async with asyncio.timeout(timeout + 30):
-        await reader.readuntil(b"body did not come within")
+        await reader.readuntil(b"timed out reading the request body")
     slow.close()
     writer.write(f"GET {attachment_api.ATTACHMENTS_PATH} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
     assert b"200 OK" in await known.readline()
@@ -228,7 +228,7 @@ async def test_locked_manager_has_worker_access_and_gets_no_keys(server: Manager
     assert late.keys is not None
     with pytest.raises(Forbidden, match="is locked"):
         await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
-    with pytest.raises(Forbidden, match="only a manager's own node"):
+    with pytest.raises(Forbidden, match="only the manager's local node"):
         await requests.call_manager_once(
             "POST",
             server.address,
@@ -241,7 +241,7 @@ async def test_locked_manager_has_worker_access_and_gets_no_keys(server: Manager
 async def test_node_cannot_act_for_another_node(server: Manager) -> None:
     worker = await server.join()
     for node_id, sentence in (
-        (MANAGER_ID, f"cannot ask for node {MANAGER_ID}"),
+        (MANAGER_ID, f"is not allowed to act on behalf of node {MANAGER_ID}"),
         (worker.node_id, "network net not found"),
     ):
         wish = attachment_api.AttachRequest(node_id=node_id, container_id="c", network="net")
@@ -253,7 +253,7 @@ async def test_node_cannot_act_for_another_node(server: Manager) -> None:
 
 async def test_foreign_certificate_fails_the_handshake(server: Manager) -> None:
     stranger = replace(RootIssuer().identity(MANAGER_ID, cluster_id=CLUSTER), roots=server.identity.roots)
-    with pytest.raises(Unavailable, match="cannot be asked"):
+    with pytest.raises(Unavailable, match="is unreachable"):
         await get_as(server, stranger, STATUS)
 
 
@@ -277,9 +277,9 @@ async def test_removed_node_loses_access_immediately(server: Manager) -> None:
             await response.content.read()
     for identity in (worker, other):
         for path in (attachment_api.ATTACHMENTS_PATH, RAFT_STREAM_PATH):
-            with pytest.raises(Forbidden, match="it was removed"):
+            with pytest.raises(Forbidden, match="removed from this cluster"):
                 await get_as(server, identity, path)
-        with pytest.raises(Forbidden, match="it was removed"):
+        with pytest.raises(Forbidden, match="removed from this cluster"):
             await renew(server, identity)
     assert set(server.cluster.removed_nodes) == {worker.node_id, other.node_id}
 
@@ -361,11 +361,11 @@ async def test_expired_certificate_is_reissued_with_proof_of_key(server: Manager
     answer = await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
     back = identity_of(answer, late.keys.tls)
     assert (await get_as(server, back, attachment_api.ATTACHMENTS_PATH))["node_id"] == "late"
-    with pytest.raises(Forbidden, match="not signed by the key"):
+    with pytest.raises(Forbidden, match="not signed with the key"):
         await requests.request_expired_renewal(
             server.address, late.roots, late.certificate, requests.generate_key_and_csr()[0]
         )
-    with pytest.raises(InvalidArgument, match="still valid"):
+    with pytest.raises(InvalidArgument, match="has not expired"):
         await requests.request_expired_renewal(server.address, late.roots, back.certificate, late.keys.tls)
 
 
@@ -384,7 +384,7 @@ async def test_renewal_handles_valid_expired_and_local_socket_cases(server: Mana
     ):
         answer, key = await requests.renew_node_certificate(f"unix://{tmp_path}/manager.sock", own)
     assert await get_as(server, identity_of(answer, key), STATUS)
-    with pytest.raises(Unavailable, match="this node's manager cannot be asked"):
+    with pytest.raises(Unavailable, match="the local manager is unreachable"):
         await requests.renew_node_certificate(f"unix://{tmp_path}/manager.sock", own)
 
 
@@ -393,7 +393,7 @@ async def test_node_must_rejoin_after_expiry_grace_period(server: Manager, monke
     late = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-5))
     monkeypatch.setattr(ca, "RENEWAL_GRACE_PERIOD", timedelta(seconds=1))
     assert late.keys is not None
-    with pytest.raises(Forbidden, match="let it leave and join again"):
+    with pytest.raises(Forbidden, match="leave the cluster and join again"):
         await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
 
 
@@ -405,7 +405,12 @@ async def test_ineligible_expired_certificates_are_not_reissued(server: Manager)
     foreign = RootIssuer().identity("late", "worker", CLUSTER, life=timedelta(seconds=-2))
     other = issue_identity(server, Peer("late", "worker", "cluster9"), timedelta(seconds=-2))
     api = issue_identity(server, Peer("late", SERVER_OU, CLUSTER), timedelta(seconds=-2))
-    refused = {"it was removed": gone, "does not come from": foreign, "another cluster": other, "is no node's": api}
+    refused = {
+        "removed from this cluster": gone,
+        "was not issued by": foreign,
+        "another cluster": other,
+        "not a node certificate": api,
+    }
     for sentence, identity in refused.items():
         assert identity.keys is not None
         with pytest.raises(Forbidden, match=sentence):
@@ -461,7 +466,7 @@ async def test_certificate_from_retired_root_is_rejected(server: Manager) -> Non
     assert rotation is not None
     await server.renew()
     server.tls.reload(replace(server.identity, roots=rotation.root.certificate))
-    with pytest.raises(Unavailable, match="cannot be asked"):
+    with pytest.raises(Unavailable, match="is unreachable"):
         await renew(server, worker)
 
 

@@ -30,12 +30,12 @@ def error_topics(by: Daemon) -> set[str]:
 def test_doctor_reports_and_repairs_failures_on_manager_and_worker() -> None:
     with daemon_cluster(1, 1) as made:
         manager, worker = made.daemons
-        until(lambda: error_topics(manager) == set(), "nothing is wrong with a new cluster", every=0.5)
+        until(lambda: error_topics(manager) == set(), "the new cluster reports no errors", every=0.5)
         assert error_topics(worker) == set()
-        assert "Looked at 2 nodes" in manager.shoal("doctor").stdout
+        assert "Checked 2 nodes" in manager.shoal("doctor").stdout
 
         assert worker.shoal("node", "ok-to-stop", "self").returncode == 1  # not a manager
-        assert manager.shoal("node", "ok-to-stop", made.node_id(worker)).stdout.endswith(" may stop now.\n")
+        assert manager.shoal("node", "ok-to-stop", made.node_id(worker)).stdout.endswith(" is safe to stop.\n")
         assert "quorum" in manager.shoal("node", "ok-to-stop", "self", "--json").stdout
 
         run(*worker.inside("nft", f"add table ip filter {DROP_FORWARD_RULES}"))
@@ -48,12 +48,12 @@ def test_doctor_reports_and_repairs_failures_on_manager_and_worker() -> None:
         assert [one["Topic"] for one in found if one["Level"] == "repaired"] == ["forwarding"]
         assert code == 0
         assert [one["Text"] for one in found if one["Topic"] == "managers"] == [
-            "only this node was looked at: a worker can repair itself only"
+            "only this node was checked: a worker can only repair itself: run this on a manager to repair all nodes"
         ]
         assert doctor(manager, "--repair")[0] == 0
 
         worker.kill()
-        until(lambda: error_topics(manager) == {"nodes"}, "the worker is told to be down", every=0.5)
+        until(lambda: error_topics(manager) == {"nodes"}, "the worker is reported as down", every=0.5)
         worker.start()
         manager.kill()
         assert error_topics(worker) == {"managers"}

@@ -81,12 +81,12 @@ class Terminal:
         deadline = time.monotonic() + timeout * load_factor()
         while text.encode() not in self.output:
             ready, _, _ = select.select([self.master], [], [], max(deadline - time.monotonic(), 0))
-            assert ready, f"{text!r} did not come: {self.output!r}"
+            assert ready, f"timed out waiting for {text!r}: {self.output!r}"
             self.output += os.read(self.master, 65536)
 
     def end(self) -> int:
         code = self.process.wait(20)
-        assert termios.tcgetattr(self._slave) == self.before, "the terminal was not put back"
+        assert termios.tcgetattr(self._slave) == self.before, "the terminal settings were not restored"
         return code
 
     def close(self) -> None:
@@ -146,7 +146,7 @@ def test_run_forwards_stdin(shoald: Daemon) -> None:
     ("arguments", "code", "part"),
     [
         (("--pull", "never", "nosuchimage"), 125, "No such image"),
-        (("localhost:9/nosuchimage",), 125, "registry localhost:9 cannot be reached"),
+        (("localhost:9/nosuchimage",), 125, "registry localhost:9 is unreachable"),
         (("busybox", "nosuchcommand"), 127, "nosuchcommand"),
         (("busybox", "/etc/passwd"), 126, "permission denied"),
         (("--memory", "1", "busybox"), 125, "emory"),
@@ -227,7 +227,7 @@ def test_run_forwards_signals(shoald: Daemon) -> None:
 
 def test_logs_follow_exits_cleanly_on_sigint(shoald: Daemon) -> None:
     with container(shoald, "busybox", "sh", "-c", "echo one; echo two >&2; sleep 1000") as name:
-        until(lambda: "one" in run_ok(shoald, "logs", name), "the log has its line")
+        until(lambda: "one" in run_ok(shoald, "logs", name), "the log has the line from stdout")
         until(lambda: "two" in shoald.shoal("logs", name).stderr, "the log has the line from stderr")
         result = shoald.shoal("logs", name)
         assert (result.stdout, result.stderr) == ("one\n", "two\n")
@@ -291,7 +291,7 @@ def test_cp_and_diff(shoald: Daemon, tmp_path: Path) -> None:
 
 def test_images(shoald: Daemon, tmp_path: Path) -> None:
     with container(shoald, "busybox", "sh", "-c", "echo made > /made; sleep 1000") as name:
-        until(lambda: "/made" in run_ok(shoald, "diff", name), "the file is there")
+        until(lambda: "/made" in run_ok(shoald, "diff", name), "the file exists")
         run_ok(shoald, "commit", "-m", "a change", name, "made:1")
         run_ok(shoald, "export", "-o", f"{tmp_path}/fs.tar", name)
     try:
@@ -408,7 +408,7 @@ def test_secrets_configs_and_nodes(swarm: Daemon, tmp_path: Path) -> None:
         until(lambda: "s3cretcontent" in run_ok(swarm, "service", "logs", "--raw", "reader"), "the task has read both")
     finally:
         swarm.shoal("service", "rm", "reader")
-        until(lambda: swarm.shoal("secret", "rm", "key").returncode == 0, "the secret is free")
+        until(lambda: swarm.shoal("secret", "rm", "key").returncode == 0, "the secret can be removed")
         swarm.shoal("config", "rm", "conf")
     node = run_ok(swarm, "node", "ls", "-q").strip()
     run_ok(swarm, "node", "update", "--label-add", "zone=a", node)
@@ -433,4 +433,4 @@ def test_service_update_adds_and_removes_networks_and_secrets(swarm: Daemon) -> 
     finally:
         swarm.shoal("service", "rm", "changing")
         for kind, name in (("network", "side"), ("secret", "later")):
-            until(lambda: swarm.shoal(kind, "rm", name).returncode == 0, f"{name} is free")  # noqa: B023
+            until(lambda: swarm.shoal(kind, "rm", name).returncode == 0, f"{name} can be removed")  # noqa: B023

@@ -127,7 +127,7 @@ async def test_aiodocker_images_volumes_and_networks(aio: aiodocker.Docker) -> N
         await aio.images.push("localhost:9/nope")  # its anonymous auth header is not JSON
     await aio.images.delete("aio:1")
     await aio.images.delete("aio:2")
-    with pytest.raises(aiodocker.exceptions.DockerError, match="cannot be reached"):
+    with pytest.raises(aiodocker.exceptions.DockerError, match="is unreachable"):
         await aio.images.pull("localhost:9/nope")
     volume = await aio.volumes.create({"Name": "av", "Labels": {"a": "b"}})
     assert [found["Name"] for found in (await aio.volumes.list(filters={"label": ["a"]}))["Volumes"]] == ["av"]

@@ -71,7 +71,7 @@ def test_docker_py_runs_containers(py: docker.DockerClient) -> None:
     container.unpause()
     container.update(mem_limit="96m", memswap_limit="96m")
     container.rename("py2")
-    until(lambda: container.reload() or container.health == "healthy", "healthy")
+    until(lambda: container.reload() or container.health == "healthy", "the container is healthy")
     assert container.ports["80/tcp"][0]["HostPort"]
     container.stop(timeout=0)
     assert container.wait()["StatusCode"] == 137
@@ -121,7 +121,7 @@ def test_docker_py_follows_events(py: docker.DockerClient) -> None:
     found: list[dict[str, Any]] = []
     reader = threading.Thread(target=lambda: found.append(next(stream)))
     reader.start()
-    until(lambda: py.info()["NEventsListener"] >= 1, "it listens")
+    until(lambda: py.info()["NEventsListener"] >= 1, "the event listener is connected")
     py.volumes.create("evented").remove()
     reader.join(10)
     stream.close()
@@ -141,7 +141,7 @@ def test_docker_py_images(py: docker.DockerClient) -> None:
     with pytest.raises(docker.errors.ImageNotFound):
         py.images.get("small:1")
     assert py.images.prune()["SpaceReclaimed"] >= 0
-    with pytest.raises(docker.errors.APIError, match="cannot be reached"):
+    with pytest.raises(docker.errors.APIError, match="is unreachable"):
         py.images.pull("localhost:9/nope")
 
 
@@ -212,21 +212,24 @@ def test_docker_py_services(py: docker.DockerClient) -> None:
     def running() -> list[dict[str, Any]]:
         return [task for task in service.tasks({"desired-state": "running"}) if task["Status"]["State"] == "running"]
 
-    until(lambda: len(running()) == 2, "two tasks")
+    until(lambda: len(running()) == 2, "two tasks are running")
     inside = py.containers.get(running()[0]["Status"]["ContainerStatus"]["ContainerID"])
     assert inside.exec_run(["cat", "/run/secrets/ps", "/etc/pc"]).output == b"s3cretconf"
     assert service.scale(1)["Warnings"] is None
-    until(lambda: len(running()) == 1, "one task")
+    until(lambda: len(running()) == 1, "one task is running")
     service.reload()
     assert service.update(env=["X=2"], fetch_current_spec=True)["Warnings"] is None
-    until(lambda: [t["Spec"]["ContainerSpec"]["Env"] for t in running()] == [["X=2"]], "the new task")
+    until(lambda: [t["Spec"]["ContainerSpec"]["Env"] for t in running()] == [["X=2"]], "the updated task is running")
     assert [s.name for s in py.services.list(filters={"name": "py-service"})] == ["py-service"]
     (node,) = py.nodes.list(filters={"role": "manager"})
     assert node.attrs["Status"]["State"] == "ready"
     with pytest.raises(docker.errors.APIError, match="is in use by the following service"):
         secret.remove()
     service.remove()
-    until(lambda: py.containers.list(filters={"label": "com.docker.swarm.service.name=py-service"}) == [], "gone")
+    until(
+        lambda: py.containers.list(filters={"label": "com.docker.swarm.service.name=py-service"}) == [],
+        "tasks are removed",
+    )
     secret.remove()
     config.remove()
     assert py.swarm.attrs["JoinTokens"] == {"Worker": "", "Manager": ""}  # standalone nodes have no tokens

@@ -25,4 +25,4 @@ def test_testcontainers(shoald: Daemon, tmp_path: Path) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    until(lambda: not shoald.docker("ps", "-aq"), "nothing is left, and the helper is gone")
+    until(lambda: not shoald.docker("ps", "-aq"), "all containers are removed, including the reaper")

@@ -84,9 +84,9 @@ def test_python_on_whales_services_and_system(whales: python_on_whales.DockerCli
     service = whales.service.create(
         "busybox", SLEEP_UNTIL_SIGTERM, labels={"a": "b"}, detach=True, restart_condition="any"
     )
-    until(lambda: [task.status.state for task in service.ps()] == ["running"], "one task")
+    until(lambda: [task.status.state for task in service.ps()] == ["running"], "one task is running")
     service.scale(2, detach=True)
-    until(lambda: [task.status.state for task in service.ps()] == ["running"] * 2, "two tasks")
+    until(lambda: [task.status.state for task in service.ps()] == ["running"] * 2, "two tasks are running")
     service.update(replicas=1, detach=True)
     service.reload()
     assert service.spec.mode["Replicated"]["Replicas"] == 1

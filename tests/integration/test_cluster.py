@@ -48,7 +48,7 @@ def test_services_spread_and_can_be_scaled_through_any_manager(cluster: DaemonCl
     finally:
         through_one.daemon.docker("service", "rm", "web", check=False)
         for one in cluster.daemons:
-            until(lambda one=one: not one.ask("/containers/json"), "the tasks' containers are gone")  # type: ignore[misc]
+            until(lambda one=one: not one.ask("/containers/json"), "the tasks' containers are removed")  # type: ignore[misc]
         through_one.close()
         through_other.close()
 
@@ -57,10 +57,10 @@ def test_a_worker_is_promoted_and_demoted_again(cluster: DaemonCluster) -> None:
     id = cluster.node_id(cluster[3])
     cluster[0].docker("node", "promote", id)
     cluster.until_nodes(cluster[0], 4, managers=4)
-    until(lambda: is_manager(cluster[3]), "the new manager answers", every=0.1)
+    until(lambda: is_manager(cluster[3]), "the new manager responds", every=0.1)
     cluster[1].docker("node", "demote", id)
     cluster.until_nodes(cluster[0], 4, managers=3)
-    until(lambda: is_worker(cluster[3]), "it is a worker again", every=0.1)
+    until(lambda: is_worker(cluster[3]), "the node is a worker again", every=0.1)
 
 
 def test_tasks_keep_running_when_leader_crashes(cluster: DaemonCluster) -> None:
@@ -71,7 +71,7 @@ def test_tasks_keep_running_when_leader_crashes(cluster: DaemonCluster) -> None:
         before.create("kept", "--replicas", "2", "--constraint", f"node.id!={cluster.node_id(leader)}")
         tasks = before.until_running("kept", 2)
         leader.kill()
-        until(lambda: not others[1].refusal("/services"), "another manager leads", every=0.1)
+        until(lambda: not others[1].refusal("/services"), "a new leader is elected", every=0.1)
         others[1].docker("service", "scale", "--detach", "kept=3")
         after = before.until_running("kept", 3)
         assert {task["ID"] for task in tasks} <= {task["ID"] for task in after}
@@ -102,9 +102,9 @@ def test_swarm_init_with_unusable_address_fails() -> None:
     with daemon_cluster(1, 1, form=False) as two:
         two.init()
         for place, sentence in (
-            (("--listen-addr", "192.0.2.9"), "--listen-addr: this machine does not have the address 192.0.2.9"),
-            (("--listen-addr", two.address(two[0])), "port 2377 on this machine is in use by another program"),
-            (("--advertise-addr", "eth77"), "--advertise-addr: 'eth77' is no IP address, no interface"),
+            (("--listen-addr", "192.0.2.9"), "--listen-addr: 192.0.2.9 is not an address of this host"),
+            (("--listen-addr", two.address(two[0])), "port 2377 is already in use on this host"),
+            (("--advertise-addr", "eth77"), "--advertise-addr: 'eth77' is not an IP address, a network interface"),
         ):
             assert sentence in two[1].docker_result("swarm", "init", *place).stderr
         alone = two[1].docker_result("swarm", "join-token", "worker")
@@ -128,7 +128,7 @@ def test_rejected_join_explains_why() -> None:
         assert "does not match fingerprint" in refused.stderr
         assert "invalid join token" in two[1].docker_result("swarm", "join", "--token", "x", address).stderr
         refused = two[1].docker_result("swarm", "join", "--token", token, "127.0.0.1:1")
-        assert "cannot be" in refused.stderr
+        assert "is unreachable" in refused.stderr
         two[1].docker("load", "-i", str(busybox_archive()))
         two[1].docker("service", "create", "--detach", "--no-resolve-image", "--name", "own", "busybox:latest", *SLEEP)
         refused = two[1].docker_result("swarm", "join", "--token", token, address)

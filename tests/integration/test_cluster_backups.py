@@ -77,12 +77,14 @@ def test_backup_to_cluster_target_stores_no_plaintext_credentials(made: DaemonCl
     repository = manager.folder / "repository"
     added = manager.shoal("volume", "target", "add", "offsite", str(repository), "-e", "WORD=sesame")
     key = added.stdout.strip()
-    assert (added.returncode, len(key), "Keep it outside" in added.stderr) == (0, 43, True), added.stderr
+    assert (added.returncode, len(key), "Store this repository key outside" in added.stderr) == (0, 43, True), (
+        added.stderr
+    )
     listed = json.loads(manager.shoal("volume", "target", "ls", "--json").stdout)
     assert listed == {"Name": "offsite", "Repository": str(repository), "Cluster": "the cluster", "Env": "WORD"}
 
     saved = manager.shoal("volume", "backup", "data", "--to", "offsite")
-    assert (saved.returncode, "is saved as snapshot" in saved.stdout) == (0, True), saved.stderr
+    assert (saved.returncode, "Backed up volume data as snapshot" in saved.stdout) == (0, True), saved.stderr
     snapshots = json.loads(manager.shoal("volume", "snapshots", "offsite", "data", "--json").stdout)
     assert (snapshots["Volume"], snapshots["Node"]) == ("data", made.node_id(worker))
     for secret in (key, "sesame"):
@@ -113,13 +115,13 @@ def test_invalid_backup_requests_explain_why(made: DaemonCluster) -> None:
         assert said.returncode == 1, said.stdout
         return said.stderr
 
-    assert "is of no service: it is saved on its own node only" in refusal(
+    assert "does not belong to a service: run the backup on the node that has the volume" in refusal(
         manager, "backup", "private", "--to", "offsite"
     )
-    assert "no target is named 'elsewhere'" in refusal(manager, "backup", "data", "--to", "elsewhere")
+    assert "backup target 'elsewhere' not found" in refusal(manager, "backup", "data", "--to", "elsewhere")
     assert "shoal volume target add NAME" in refusal(manager, "backup", "data", "--to", "/nowhere")
-    assert "no target is given" in refusal(manager, "backup", "data")
-    assert "no target is named 'offsite'" in refusal(worker, "backup", "data", "--to", "offsite")
+    assert "no backup target specified" in refusal(manager, "backup", "data")
+    assert "backup target 'offsite' not found" in refusal(worker, "backup", "data", "--to", "offsite")
     assert "not a swarm manager" in refusal(worker, "backup", "data", "--to", "offsite", "--on", "other")
     assert "already" in refusal(manager, "target", "add", "offsite", "/x")
 
@@ -152,13 +154,13 @@ def test_backup_plan_backs_up_volume_on_its_primary(made: DaemonCluster, tmp_pat
     worker.kill()  # possibly while restic holds a lock
     worker.start()
     until(lambda: manager.shoal("volume", "backup", "shop_data").returncode == 0, worker.tail, timeout=BACKUP_TIMEOUT)
-    assert len(snapshots()) == 2, "what people save by hand stays"
+    assert len(snapshots()) == 2, "retention must keep manual backups"
     until(
         lambda: "BACKUP" in manager.shoal("volume", "ls", "--cluster").stdout,
-        "the managers know when it was saved",
+        "the managers report the backup status",
         timeout=BACKUP_TIMEOUT,
     )
-    assert "a plan (shop_data)" in manager.shoal("volume", "target", "rm", "offsite").stderr
+    assert "is in use by volumes (shop_data)" in manager.shoal("volume", "target", "rm", "offsite").stderr
 
 
 def test_volume_of_lost_primary_is_restored_on_another_node(failover_cluster: DaemonCluster, tmp_path: Path) -> None:
@@ -188,7 +190,7 @@ def test_volume_of_lost_primary_is_restored_on_another_node(failover_cluster: Da
     lost_file = volume_paths(worker)[name] / "file"
     worker.kill()
     until(lambda: manager.ask(f"/nodes/{ids[1]}")["Status"]["State"] == "down", "the worker is down", timeout=60)
-    assert "choose another one by --on" in manager.shoal("volume", "restore", name).stderr
+    assert "choose another node with --on" in manager.shoal("volume", "restore", name).stderr
 
     restored = manager.shoal("volume", "restore", name, "--on", ids[0])
     assert restored.returncode == 0, restored.stderr

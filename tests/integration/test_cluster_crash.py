@@ -84,7 +84,7 @@ def _leave_with_crash(cluster: DaemonCluster, random: Random) -> None:
         victim.docker("swarm", "leave", "--force")
     assert _is_standalone(victim)
     assert cluster.node_id(victim) != old
-    until(lambda: is_manager(victim), "its own manager answers", every=0.1)
+    until(lambda: is_manager(victim), "the node's local manager responds", every=0.1)
     _remove_stale_nodes(cluster)
 
 
@@ -111,7 +111,11 @@ def _remove_stale_nodes(cluster: DaemonCluster) -> None:
     for id in cluster[0].docker("node", "ls", "-q").split():
         if id not in kept:
             cluster[0].docker("node", "demote", id)
-            until(lambda id=id: not cluster[0].refusal(f"/nodes/{id}", "DELETE", force="1"), "it is removed", every=0.1)  # type: ignore[misc]
+            until(
+                lambda id=id: not cluster[0].refusal(f"/nodes/{id}", "DELETE", force="1"),
+                "the stale node is removed",
+                every=0.1,
+            )  # type: ignore[misc]
     cluster.until_nodes(cluster[0], 2, managers=2)
 
 

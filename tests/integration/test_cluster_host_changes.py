@@ -83,7 +83,7 @@ def guests(made: ClusterLab) -> Iterator[dict[str, str]]:
     yield {host.name: host.docker(*shown).strip() for host in hosts}
     for host in hosts:
         host.docker("rm", "-f", "guest")
-    made.cluster.until(lambda: made.cluster.ask("network", "rm", "mesh"), "the network is used no more")
+    made.cluster.until(lambda: made.cluster.ask("network", "rm", "mesh"), "the network can be removed")
 
 
 def _check_connectivity(made: ClusterLab, guests: dict[str, str]) -> None:
@@ -91,7 +91,7 @@ def _check_connectivity(made: ClusterLab, guests: dict[str, str]) -> None:
         for address in guests.values():
             ping = partial(made.host(name).docker, "exec", "guest", "ping", "-c1", "-W1", address)
             made.cluster.until(ping, f"the container on {name} reaches {address}")
-    made.cluster.until(lambda: made.managers[0].shoal("network", "doctor"), "the doctor finds nothing")
+    made.cluster.until(lambda: made.managers[0].shoal("network", "doctor"), "the network doctor finds no problems")
 
 
 def test_worker_adapts_to_address_change(made: ClusterLab, guests: dict[str, str]) -> None:
@@ -100,16 +100,18 @@ def test_worker_adapts_to_address_change(made: ClusterLab, guests: dict[str, str
     _check_connectivity(made, guests)
     _change_address(worker, worker.ip, other)
     try:
-        made.cluster.until(lambda: _info(worker, "NodeAddr") == other, "the worker knows its address")
+        made.cluster.until(lambda: _info(worker, "NodeAddr") == other, "the worker advertises its new address")
         shown = "node", "inspect", "--format", "{{.Status.State}} {{.Status.Addr}}", _info(worker, "NodeID")
-        made.cluster.until(lambda: made.cluster.ask(*shown).strip() == f"ready {other}", "it is ready there")
+        made.cluster.until(
+            lambda: made.cluster.ask(*shown).strip() == f"ready {other}", "the worker is ready at its new address"
+        )
         assert _container(worker) == before
         inside = partial(made.managers[0].docker, "exec", before, "echo", "inside")
-        made.cluster.until(inside, "managers reach its containers there")
+        made.cluster.until(inside, "managers reach its containers at the new address")
         _check_connectivity(made, guests)
     finally:
         _change_address(worker, other, worker.ip)
-    made.cluster.until(lambda: _info(worker, "NodeAddr") == worker.ip, "the worker is back")
+    made.cluster.until(lambda: _info(worker, "NodeAddr") == worker.ip, "the worker advertises its original address")
     made.cluster.until_ready()
     _check_connectivity(made, guests)
 
@@ -122,13 +124,19 @@ def test_manager_adapts_to_address_change(made: ClusterLab) -> None:
     _change_address(manager, manager.ip, other)
     try:
         manager.start()
-        made.cluster.until(lambda: peer.docker(*shown).strip() == f"reachable {other}:{PORT}", "it is reached there")
+        made.cluster.until(
+            lambda: peer.docker(*shown).strip() == f"reachable {other}:{PORT}",
+            "the manager is reachable at its new address",
+        )
         assert _container(manager) == before
         manager.docker("node", "ls")
     finally:
         _change_address(manager, other, manager.ip)
     where = f"reachable {manager.ip}:{PORT}"
-    made.cluster.until(lambda: peer.docker(*shown).strip() == where, "it is back, without a restart")
+    made.cluster.until(
+        lambda: peer.docker(*shown).strip() == where,
+        "the manager is reachable at its original address without a restart",
+    )
     made.cluster.until_ready()
     made.cluster.until_running("kept", 5)
 
@@ -145,17 +153,14 @@ def test_manager_reports_error_if_new_address_is_ambiguous(made: ClusterLab) -> 
     )
     manager.run("ip", "-batch", "-", stdin="".join(f"addr {change}/24 dev {device}\n" for change in changes))
     try:
-        made.cluster.until(lambda: other in _info(manager, "Error"), "it says that it cannot choose")
+        made.cluster.until(lambda: other in _info(manager, "Error"), "the manager reports the ambiguous address")
         said = _info(manager, "Error")
-        assert (
-            f"the address {manager.ip}, at which the other nodes look for this manager, is not on this machine any more"
-            in said
-        )
-        assert "leave and join again with another --advertise-addr" in said
+        assert f"this manager's advertised address {manager.ip} is no longer assigned to this host" in said
+        assert "leave the swarm and rejoin with a different --advertise-addr" in said
     finally:
         manager.run("ip", "addr", "del", f"{third}/24", "dev", device)
         _change_address(manager, other, manager.ip)
-    made.cluster.until(lambda: _info(manager, "Error") == "", "all is well again")
+    made.cluster.until(lambda: _info(manager, "Error") == "", "the error is cleared")
     made.cluster.until_ready()
 
 
@@ -165,7 +170,7 @@ def test_manager_recovers_from_lost_raft_log(made: ClusterLab) -> None:
     manager.stop()
     manager.run("rm", "-r", f"{DISK}/raft")
     manager.start()
-    made.cluster.until(lambda: manager.docker("node", "ls"), "the manager answers")
+    made.cluster.until(lambda: manager.docker("node", "ls"), "the manager responds")
     made.cluster.until_ready()
     assert _info(manager, "NodeID") == id
     assert _container(manager) == before
@@ -189,8 +194,8 @@ def test_cloned_worker_is_rejected(made: ClusterLab) -> None:
     first, twin = made.workers
     id, container, old = _info(first, "NodeID"), _container(first), _info(twin, "NodeID")
     _clone_node_state(first, twin)
-    made.cluster.until(lambda: "another machine is node" in _info(twin, "Error"), "the copy is told")
-    assert f"another machine is node {id} too" in _info(twin, "Error")
+    made.cluster.until(lambda: "duplicate node ID" in _info(twin, "Error"), "the clone reports an error")
+    assert f"duplicate node ID {id}" in _info(twin, "Error")
     assert _info(first, "Error") == ""
     assert _container(first) == container
     _rejoin_as_new_node(made, twin, old)
@@ -201,9 +206,9 @@ def test_cloned_manager_is_rejected(made: ClusterLab) -> None:
     first, twin = made.managers[1], made.workers[1]
     id, container, old = _info(first, "NodeID"), _container(first), _info(twin, "NodeID")
     _clone_node_state(first, twin)
-    made.cluster.until(lambda: "another machine is node" in _info(twin, "Error"), "the copy is told")
+    made.cluster.until(lambda: "this host is a clone of node" in _info(twin, "Error"), "the clone reports an error")
     said = _info(twin, "Error")
-    assert f"another machine is node {id} too, and its manager runs at {first.ip}:{PORT}" in said
+    assert f"this host is a clone of node {id}, whose manager is running at {first.ip}:{PORT}" in said
     assert twin.manager is None
     first.docker("node", "ls")
     assert _container(first) == container

@@ -82,7 +82,7 @@ def _unlock_key(one: Daemon) -> str:
 
 
 def _until_manages(one: Daemon) -> None:
-    until(lambda: is_manager(one), "the manager answers again", every=0.1)
+    until(lambda: is_manager(one), "the manager responds again", every=0.1)
 
 
 def _restart(one: Daemon) -> None:
@@ -114,9 +114,9 @@ def test_restarted_manager_stays_locked_until_key_is_provided(cluster_without_au
     key = _unlock_key(cluster[0])
     assert key in said
     for one in cluster.daemons[:3]:
-        until(lambda one=one: _keys(one) is None, "a manager has sealed its keys", every=0.1)  # type: ignore[misc]
+        until(lambda one=one: _keys(one) is None, "a manager has encrypted its keys", every=0.1)  # type: ignore[misc]
     assert _keys(worker) is not None
-    until((locked.state / "stand-in.json").exists, "the manager's node can go on as a worker")
+    until((locked.state / "stand-in.json").exists, "the manager has a certificate for use while locked")
 
     _restart(locked)
     assert _state(locked) == "locked"
@@ -137,7 +137,7 @@ def test_restarted_manager_stays_locked_until_key_is_provided(cluster_without_au
     assert locked.docker_result("swarm", "unlock", stdin=key + "\n").returncode == 0
     _until_manages(locked)
     cluster.until_nodes(cluster[0], 4, managers=3)
-    assert _keys(locked) is None, "the file stays sealed"
+    assert _keys(locked) is None, "the keys must stay encrypted on disk"
     cluster[0].docker("swarm", "update", "--dispatcher-heartbeat", "5s")
 
 
@@ -153,7 +153,7 @@ def _check_still_runs_tasks(cluster: DaemonCluster, locked: Daemon) -> None:
         services.create("more", "--constraint", f"node.id=={cluster.node_id(locked)}")
         services.until_running("more", 1)
         services.remove("more")
-        until(lambda: _list_container_ids(locked) == containers, "the task's container is gone")
+        until(lambda: _list_container_ids(locked) == containers, "the task's container is removed")
         assert {task["ID"] for task in services.tasks("kept")} == kept
 
 
@@ -170,7 +170,7 @@ def test_rotated_unlock_key_replaces_old_one_on_all_managers(cluster: DaemonClus
     new = _unlock_key(cluster[2])
     assert new != old
     for one, sealed in zip(cluster.daemons[:3], before, strict=True):
-        until(lambda one=one, sealed=sealed: _identity(one).sealed != sealed, "a manager has sealed its keys anew")  # type: ignore[misc]
+        until(lambda one=one, sealed=sealed: _identity(one).sealed != sealed, "a manager has re-encrypted its keys")  # type: ignore[misc]
     _restart(cluster[1])
     assert "invalid key" in cluster[1].docker_result("swarm", "unlock", stdin=old + "\n").stderr
     opened = cluster[1].shoal("swarm", "unlock", stdin=new + "\n")
@@ -187,15 +187,19 @@ def test_cluster_key_rotation_requires_unlocked_managers(cluster: DaemonCluster)
     labels = {"came": "back"}
     until(
         lambda: cluster[0].ask(place)["Description"]["Engine"].get("Labels") == labels,
-        "they know it as locked",
+        "the managers have received the locked node's description",
         every=0.1,
     )
     refused = cluster[0].shoal("swarm", "rotate-key")
-    assert (refused.returncode, "Unlock those that are locked" in refused.stderr) == (1, True), refused.stderr
+    assert (refused.returncode, "these managers cannot accept a new cluster key" in refused.stderr) == (1, True), (
+        refused.stderr
+    )
     assert locked.docker_result("swarm", "unlock", stdin=key + "\n").returncode == 0
     _until_manages(locked)
     cluster.until_nodes(cluster[0], 4, managers=3)
-    until(lambda: cluster[0].shoal("swarm", "rotate-key").returncode == 0, "the manager has told that it is open")
+    until(
+        lambda: cluster[0].shoal("swarm", "rotate-key").returncode == 0, "the manager has reported that it is unlocked"
+    )
     assert _unlock_key(locked) == key
     _restart(locked)
     assert locked.docker_result("swarm", "unlock", stdin=key + "\n").returncode == 0
@@ -215,7 +219,7 @@ def test_node_that_leaves_is_no_longer_autolocked(cluster: DaemonCluster) -> Non
     cluster[0].docker("node", "rm", old)
     cluster.join(leaver, "manager")
     cluster.until_nodes(cluster[0], 4, managers=3)
-    until(lambda: _keys(leaver) is None, "the manager that joined has sealed its keys")
+    until(lambda: _keys(leaver) is None, "the new manager has encrypted its keys")
 
 
 def test_locked_node_can_leave_with_force(cluster: DaemonCluster) -> None:
@@ -235,7 +239,7 @@ def test_locked_node_can_leave_with_force(cluster: DaemonCluster) -> None:
 def test_restart_needs_no_key_after_autolock_is_disabled(cluster: DaemonCluster) -> None:
     cluster[0].docker("swarm", "update", "--autolock=false")
     for one in cluster.daemons[:3]:
-        until(lambda one=one: _keys(one) is not None, "a manager's keys are open again", every=0.1)  # type: ignore[misc]
+        until(lambda one=one: _keys(one) is not None, "a manager's keys are stored unencrypted again", every=0.1)  # type: ignore[misc]
     _restart(cluster[1])
     assert _state(cluster[1]) != "locked"
     cluster.until_nodes(cluster[0], 4, managers=3)
@@ -265,7 +269,7 @@ def test_init_with_autolock_encrypts_existing_state_and_joiner_keys() -> None:
         one[0].kill()
         one[0].start()
         assert _state(one[0]) == "locked"
-        assert _files_with(one[0], EARLY.encode()) == [], "what was written before the founding is sealed too"
+        assert _files_with(one[0], EARLY.encode()) == [], "state from before `swarm init` must be encrypted too"
         assert one[0].docker_result("swarm", "unlock", stdin=key + "\n").returncode == 0
         _until_manages(one[0])
         over = threading.Event()
@@ -277,4 +281,6 @@ def test_init_with_autolock_encrypts_existing_state_and_joiner_keys() -> None:
         alone, *joined = looking.result()
         assert alone.keys is not None
         assert joined
-        assert [identity for identity in joined if identity.keys is not None] == [], "the joiner's keys were never open"
+        assert [identity for identity in joined if identity.keys is not None] == [], (
+            "the joining manager's keys must never be stored unencrypted"
+        )

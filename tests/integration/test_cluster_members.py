@@ -46,7 +46,7 @@ def test_the_leader_is_demoted_and_promoted_again(cluster: DaemonCluster, servic
     other.docker("node", "demote", id)
     other.shoal("node", "promote", id)
     cluster.until_nodes(other, 5, managers=3)
-    until(lambda: is_manager(leader), "the new manager answers", every=0.1)
+    until(lambda: is_manager(leader), "the new manager responds", every=0.1)
     assert {task["ID"] for task in services.until_running("kept", 5)} == before
 
 
@@ -73,10 +73,10 @@ def test_key_rotation_completes_despite_leader_crash_and_promotion(cluster: Daem
     token = asked.docker("swarm", "join-token", "-q", "worker")
     with ThreadPoolExecutor(1) as pool:
         rotating = pool.submit(asked.shoal, "swarm", "rotate-key")
-        until(lambda: rotating.done() or asked.ask("/swarm")["KeyRotationInProgress"], "it begins")
+        until(lambda: rotating.done() or asked.ask("/swarm")["KeyRotationInProgress"], "the key rotation starts")
         leader.kill()
         promoted = cluster.node_id(cluster[3])
-        until(lambda: asked.docker_result("node", "promote", promoted).returncode == 0, "a leader")
+        until(lambda: asked.docker_result("node", "promote", promoted).returncode == 0, "a new leader is elected")
         assert (done := rotating.result()).returncode == 0, done.stderr
     leader.start()
     cluster.until_nodes(asked, 5, managers=4)
@@ -88,7 +88,7 @@ def test_key_rotation_completes_despite_leader_crash_and_promotion(cluster: Daem
 def _check_token(token: str, *managers: Daemon) -> None:
     """Check that each manager can decrypt the join token in the store."""
     for manager in managers:
-        until(lambda: not manager.refusal("/swarm"), "it has the key")  # noqa: B023
+        until(lambda: not manager.refusal("/swarm"), "the manager has the new key")  # noqa: B023
         assert manager.docker("swarm", "join-token", "-q", "worker") == token
 
 
@@ -110,7 +110,7 @@ def test_demotion_that_would_lose_quorum_is_rejected(cluster: DaemonCluster) -> 
     cluster.until_unreachable(leader)
     refused = leader.docker_result("node", "demote", kept)
     assert refused.returncode == 1
-    assert "that is no majority" in refused.stderr
+    assert "would lose quorum" in refused.stderr
     refused = leader.docker_result("swarm", "leave")
     assert "participating as a manager" in refused.stderr
 
@@ -118,7 +118,7 @@ def test_demotion_that_would_lose_quorum_is_rejected(cluster: DaemonCluster) -> 
     until(lambda: not leader.refusal(f"/nodes/{lost}", "DELETE"), "the dead manager is removed", every=0.1)
     cluster.until_nodes(leader, 4, managers=2)
     dead.start(wait=True)
-    until(lambda: "removed" in swarm_error(dead), f"the dead manager hears of it: {swarm_error(dead)}")
+    until(lambda: "removed" in swarm_error(dead), f"the removed manager reports its removal: {swarm_error(dead)}")
     dead.docker("swarm", "leave", "--force")
     assert swarm_error(dead) == ""
     assert cluster.node_id(dead) != lost
@@ -132,12 +132,12 @@ def test_running_worker_can_be_force_removed_and_rejoin(cluster: DaemonCluster, 
     services.until_running("spread", 5)
     assert "is not down and can't be removed" in cluster[0].docker_result("node", "rm", old).stderr
     cluster[0].docker("node", "rm", "--force", old)
-    until(lambda: "it was removed" in swarm_error(worker), "it says what has happened", every=0.1)
+    until(lambda: "removed from" in swarm_error(worker), "the worker reports its removal", every=0.1)
     assert "docker swarm leave" in worker.shoal("info").stdout
     services.until_running("spread", 4)
     worker.docker("swarm", "leave")
     assert swarm_error(worker) == ""
-    until(lambda: not worker.ask("/containers/json"), "its tasks have ended")
+    until(lambda: not worker.ask("/containers/json"), "the worker's tasks have stopped")
     cluster.join(worker, "worker")
     cluster.until_nodes(cluster[0], 5, managers=3)
     assert cluster.node_id(worker) != old
@@ -168,7 +168,7 @@ def _is_unschedulable(services: Services, name: str) -> bool:
 def test_node_label_and_availability_changes_affect_scheduling(cluster: DaemonCluster, services: Services) -> None:
     one, other = (cluster.node_id(worker) for worker in cluster.daemons[3:])
     services.create("here", "--replicas", "2", "--constraint", "node.labels.zone==a")
-    until(lambda: _is_unschedulable(services, "here"), "nowhere it fits")
+    until(lambda: _is_unschedulable(services, "here"), "the task is unschedulable")
     cluster[0].docker("node", "update", "--label-add", "zone=a", one)
     services.until_running("here", 2, lambda task: task["NodeID"] == one)
     cluster[1].shoal("node", "update", "--label-add", "zone=a", other)
@@ -176,7 +176,7 @@ def test_node_label_and_availability_changes_affect_scheduling(cluster: DaemonCl
     services.until_running("here", 2, lambda task: task["NodeID"] == other)
     cluster[0].docker("node", "update", "--availability", "pause", other)
     cluster[0].docker("service", "scale", "--detach", "here=3")
-    until(lambda: _is_unschedulable(services, "here"), "no node takes more")
+    until(lambda: _is_unschedulable(services, "here"), "the additional task is unschedulable")
     assert len(services.running("here")) == 2
     assert {task["NodeID"] for task in services.running("here")} == {other}
     cluster[0].docker("node", "update", "--availability", "active", one)
@@ -188,7 +188,7 @@ def test_node_label_and_availability_changes_affect_scheduling(cluster: DaemonCl
 def test_engine_labels_affect_scheduling(cluster: DaemonCluster, services: Services) -> None:
     worker, id = cluster[3], cluster.node_id(cluster[3])
     services.create("fast", "--replicas", "1", "--constraint", "engine.labels.disk==ssd")
-    until(lambda: _is_unschedulable(services, "fast"), "nowhere it fits")
+    until(lambda: _is_unschedulable(services, "fast"), "the task is unschedulable")
     worker.stop()
     worker.flags = ("--labels", "disk=ssd")
     worker.start()
@@ -219,10 +219,11 @@ def test_root_ca_rotation_does_not_disrupt_running_cluster(cluster: DaemonCluste
     with services.client("events", "--filter", "type=node") as seen:
         worker.docker("swarm", "leave")
         cluster[0].docker("node", "rm", "--force", away)  # otherwise the rotation waits for it
-        until(lambda: try_join(cluster, worker, cluster[2]), "it joins by a token that is not out of date meanwhile")
+        until(lambda: try_join(cluster, worker, cluster[2]), "the worker joins with a current token")
         again = ("swarm", "ca", "--rotate", "--quiet")
         until(
-            lambda: cluster[2].docker_result(*again).returncode == 0, "the first rotation is over, and another one too"
+            lambda: cluster[2].docker_result(*again).returncode == 0,
+            "the first rotation and a second one have completed",
         )
         rotated = cluster[2].docker("swarm", "ca")
         states = [line for line in seen().splitlines() if "state.new=down" in line and away not in line]
@@ -251,11 +252,11 @@ def test_dead_manager_is_demoted_when_a_replacement_joins() -> None:
         made[2].kill()
         made.until_unreachable(made[0])
         made.join(made[3], "manager")
-        until(lambda: _is_demoted(made[0].ask(f"/nodes/{dead}")), "it is a manager no more", every=0.1)
+        until(lambda: _is_demoted(made[0].ask(f"/nodes/{dead}")), "the dead manager is demoted", every=0.1)
         made.until_nodes(made[0], 3, managers=3)
         made[1].docker("node", "rm", dead)
         made[2].start()
-        until(lambda: "it was removed" in swarm_error(made[2]), "it hears of it when it comes back", every=0.1)
+        until(lambda: "removed from" in swarm_error(made[2]), "the node reports its removal after a restart", every=0.1)
 
 
 def test_offline_role_changes_apply_and_force_new_cluster_drops_lost_managers() -> None:
@@ -271,7 +272,7 @@ def test_offline_role_changes_apply_and_force_new_cluster_drops_lost_managers() 
         first.docker("node", "demote", ids[1])
         made.until_nodes(first, 3, managers=3)
         second.start()
-        until(lambda: is_worker(second), "it comes back as a worker", every=0.1)
+        until(lambda: is_worker(second), "the demoted manager restarts as a worker", every=0.1)
         made.until_nodes(first, 4, managers=3)
 
         third.kill()
@@ -280,14 +281,14 @@ def test_offline_role_changes_apply_and_force_new_cluster_drops_lost_managers() 
         first.docker("swarm", "init", "--force-new-cluster")
         until(
             lambda: {node["ID"] for node in made.nodes(first)} == {*ids[:2]},
-            "the lost managers are nodes no more",
+            "the lost managers are removed",
             every=0.1,
         )
         for lost in (third, worker):
             lost.start()
             until(
-                lambda lost=lost: "it was removed" in swarm_error(lost),  # type: ignore[misc]
-                "it hears of it when it comes back",
+                lambda lost=lost: "removed from" in swarm_error(lost),  # type: ignore[misc]
+                "the node reports its removal after a restart",
                 every=0.1,
             )
             lost.stop()  # together the two would form a quorum of the old group

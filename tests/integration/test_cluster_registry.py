@@ -60,7 +60,7 @@ def test_pushed_image_is_replicated_and_survives_loss_of_its_host(lab: ClusterLa
         assert host.docker("run", "--rm", f"{REPOSITORY}:1", "echo", "here").strip() == "here"
     until(
         lambda: _is_fully_replicated_on(manager, {manager.name, other.name}),
-        "another host took the lost one's part",
+        "the lost host's blobs are replicated to another host",
         timeout=30,
     )
 

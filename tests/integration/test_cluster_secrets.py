@@ -41,7 +41,7 @@ def test_secrets_reach_only_their_tasks_and_never_the_disk() -> None:
             assert {task["ID"] for task in services.until_running("user", 2)} == {task["ID"] for task in tasks}
             _check_not_leaked(cluster, services)
             services.remove("user")
-            until(lambda: not user.ask("/containers/json", all="1"), "the tasks' containers are gone")
+            until(lambda: not user.ask("/containers/json", all="1"), "the tasks' containers are removed")
             assert _files_with_marker(user, SECRET, also_memory=True) == []
             assert SECRET not in events()
         cluster[0].docker("secret", "rm", "key")

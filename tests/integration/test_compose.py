@@ -162,10 +162,10 @@ services:
     with log.open("wb") as file:
         watching = project.start("compose", "--project-directory", str(project.folder), "watch", "--no-up", output=file)
     try:
-        until(lambda: "enabled" in log.read_text(), "files are watched")
+        until(lambda: "enabled" in log.read_text(), "compose watch has started")
         project.write({"new": "v2"})
         (project.folder / "new").rename(project.folder / "src" / "f")
-        until(lambda: project.compose("exec", "-T", "a", "cat", "/src/f") == "v2", "it is there", every=0.2)
+        until(lambda: project.compose("exec", "-T", "a", "cat", "/src/f") == "v2", "the file is synced", every=0.2)
     finally:
         watching.send_signal(signal.SIGINT)
         watching.wait(20)

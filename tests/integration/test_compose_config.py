@@ -16,7 +16,7 @@ from tests.harness.plugins import PLUGINS, requires_plugin
 
 pytestmark = requires_plugin("compose")
 FILES = {
-    "values that YAML would take for others": """
+    "ambiguous YAML scalars": """
 services:
   web:
     image: busybox
@@ -27,7 +27,7 @@ services:
       START: 12:30
       NO: x
 """,
-    "types of what variables give": """
+    "typed values from variables": """
 services:
   web:
     image: busybox
@@ -40,7 +40,7 @@ volumes:
   data:
     external: ${E:-false}
 """,
-    "the nodes' own network": """
+    "host network": """
 services:
   web:
     image: busybox
@@ -50,7 +50,7 @@ networks:
     external: true
     name: host
 """,
-    "keys beyond Docker's services": """
+    "keys that Swarm does not support": """
 services:
   web:
     image: busybox
@@ -64,13 +64,13 @@ services:
 networks:
   n:
 """,
-    "a restart policy": """
+    "restart policy": """
 services:
   web:
     image: busybox
     restart: on-failure:3
 """,
-    "a preference": """
+    "placement preference": """
 services:
   web:
     image: busybox

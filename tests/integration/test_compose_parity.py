@@ -67,13 +67,15 @@ def daemons(shoald: Daemon, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 
 
 @pytest.fixture
-def both(request: pytest.FixtureRequest, daemons: tuple[Daemon, Daemon], tmp_path: Path) -> Iterator[ComposeComparison]:
+def comparison(
+    request: pytest.FixtureRequest, daemons: tuple[Daemon, Daemon], tmp_path: Path
+) -> Iterator[ComposeComparison]:
     """Yield both deployments, using the compose file named by the test's parameter."""
     made = ComposeComparison(*daemons, tmp_path, {**FILES, "compose.yaml": (DATA / request.param).read_text()})
     yield made
     if made.shoal.shoald.ask("/services"):
         made.do("down", "-v")
-    until(lambda: not made.shoal.containers(), "the tasks are gone")
+    until(lambda: not made.shoal.containers(), "the tasks are removed")
 
 
 def collect_output(side: ProjectRunner) -> dict[str, Counter[str]]:
@@ -92,8 +94,8 @@ def _describe_config(container: dict[str, Any]) -> Iterator[str]:
     yield f"stop: {config.get('StopSignal')} {config.get('StopTimeout')}"
 
 
-def differences(both: ComposeComparison) -> list[str]:
-    compose, shoal = collect_output(both.compose), collect_output(both.shoal)
+def differences(comparison: ComposeComparison) -> list[str]:
+    compose, shoal = collect_output(comparison.compose), collect_output(comparison.shoal)
     names = sorted(compose.keys() | shoal.keys())
     pairs = [(name, compose.get(name, Counter()), shoal.get(name, Counter())) for name in names]
     return [
@@ -104,16 +106,19 @@ def differences(both: ComposeComparison) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("both", ["programs.yaml"], indirect=True)
-def test_containers_see_the_same_environment(both: ComposeComparison) -> None:
-    both.do("up", "-d")
-    for side in (both.compose, both.shoal):
-        until(lambda side=side: all(_is_finished(one) for one in side.containers().values()), "all have ended that do")  # type: ignore[misc]
-    found = differences(both)
+@pytest.mark.parametrize("comparison", ["programs.yaml"], indirect=True)
+def test_containers_see_the_same_environment(comparison: ComposeComparison) -> None:
+    comparison.do("up", "-d")
+    for side in (comparison.compose, comparison.shoal):
+        until(
+            lambda side=side: all(_is_finished(one) for one in side.containers().values()),
+            "all services that exit have exited",
+        )  # type: ignore[misc]
+    found = differences(comparison)
     manual = (REPO / "docs" / "reference" / "stacks.md").read_text()
     for pattern, sentence in KNOWN_DIFFERENCES.items():
         assert sentence in manual
-        assert any(re.match(pattern, line) for line in found), f"no difference any more: {pattern}"
+        assert any(re.match(pattern, line) for line in found), f"known difference no longer occurs: {pattern}"
     assert [line for line in found if not any(re.match(pattern, line) for pattern in KNOWN_DIFFERENCES)] == []
 
 
@@ -134,27 +139,27 @@ def collect_outcomes(side: ProjectRunner) -> dict[str, object]:
     return {"starts": Counter(starts), "order": order[:4], **states}
 
 
-@pytest.mark.parametrize("both", ["ends.yaml"], indirect=True)
-def test_start_order_restarts_and_final_states_match(both: ComposeComparison) -> None:
-    both.do("up", "-d")
+@pytest.mark.parametrize("comparison", ["ends.yaml"], indirect=True)
+def test_start_order_restarts_and_final_states_match(comparison: ComposeComparison) -> None:
+    comparison.do("up", "-d")
     until(
-        lambda: collect_outcomes(both.compose)["starts"] == EXPECTED_STARTS,
-        lambda: f"all have started: {collect_outcomes(both.compose)}",
+        lambda: collect_outcomes(comparison.compose)["starts"] == EXPECTED_STARTS,
+        lambda: f"all services have started: {collect_outcomes(comparison.compose)}",
         every=0.3,
     )
-    _wait_until_equal(both, collect_outcomes)
-    _wait_until_equal(both, lambda side: {str(port): side.page(port) for port in PORTS})
-    both.do("up", "-d")
-    _wait_until_equal(both, collect_outcomes)
-    both.do("down", "-v")
-    killed = [(side.folder / "said" / "killed").read_text() for side in (both.compose, both.shoal)]
+    _wait_until_equal(comparison, collect_outcomes)
+    _wait_until_equal(comparison, lambda side: {str(port): side.page(port) for port in PORTS})
+    comparison.do("up", "-d")
+    _wait_until_equal(comparison, collect_outcomes)
+    comparison.do("down", "-v")
+    killed = [(side.folder / "said" / "killed").read_text() for side in (comparison.compose, comparison.shoal)]
     assert killed == ["usr1\n"] * 2
 
 
-def _wait_until_equal(both: ComposeComparison, look: Callable[[ProjectRunner], dict[str, object]]) -> None:
+def _wait_until_equal(comparison: ComposeComparison, look: Callable[[ProjectRunner], dict[str, object]]) -> None:
     def different() -> dict[str, tuple[object, object]]:
-        compose, shoal = look(both.compose), look(both.shoal)
+        compose, shoal = look(comparison.compose), look(comparison.shoal)
         pairs = {key: (compose.get(key), shoal.get(key)) for key in compose.keys() | shoal.keys()}
         return {key: pair for key, pair in pairs.items() if pair[0] != pair[1]}
 
-    until(lambda: not different(), lambda: f"the same came of both (compose, shoal): {different()}", every=0.3)
+    until(lambda: not different(), lambda: f"the outcomes match (compose, shoal): {different()}", every=0.3)

@@ -159,7 +159,7 @@ def test_restart_does_not_trigger_auto_remove(shoald: Daemon) -> None:
     assert (after["Id"], after["State"]["Status"]) == (id, "running")
     assert after["State"]["StartedAt"] != first
     shoald.docker("stop", "-t", "0", "again")
-    until(lambda: shoald.ask("/containers/json", all="1") == [], "its end removes it")
+    until(lambda: shoald.ask("/containers/json", all="1") == [], "the container is auto-removed after it stops")
 
 
 def test_events_come_in_dockers_order(shoald: Daemon) -> None:
@@ -178,10 +178,10 @@ def test_events_come_in_dockers_order(shoald: Daemon) -> None:
 
 def test_restart_policies(shoald: Daemon) -> None:
     shoald.docker("run", "-d", "--name", "fail", "--restart", "on-failure:2", "busybox", "false")
-    until(lambda: inspect(shoald, "fail")["State"]["Status"] == "exited", "two retries are over")
+    until(lambda: inspect(shoald, "fail")["State"]["Status"] == "exited", "both retries are exhausted")
     assert inspect(shoald, "fail")["RestartCount"] == 2
     shoald.docker("run", "-d", "--name", "again", "--restart", "always", "busybox", "true")
-    until(lambda: inspect(shoald, "again")["RestartCount"] >= 2, "it restarts again and again")
+    until(lambda: inspect(shoald, "again")["RestartCount"] >= 2, "the container restarts repeatedly")
     shoald.docker("stop", "again")
     assert inspect(shoald, "again")["State"]["Status"] == "exited"
     assert "can't create 'AutoRemove' container with restart policy" in shoald.curl(
@@ -204,10 +204,10 @@ def test_health_checks_pass_through_their_states(shoald: Daemon) -> None:
     shoald.docker("run", "-d", "--name", "hc", *check, *SLEEP)
     assert inspect(shoald, "hc")["State"]["Health"]["Status"] == "starting"
     shoald.docker("exec", "hc", "touch", "/tmp/fail")
-    until(lambda: inspect(shoald, "hc")["State"]["Health"]["Status"] == "unhealthy", "it becomes unhealthy")
+    until(lambda: inspect(shoald, "hc")["State"]["Health"]["Status"] == "unhealthy", "the container becomes unhealthy")
     assert inspect(shoald, "hc")["State"]["Health"]["Log"][-1]["Output"] == "missing\n"
     shoald.docker("exec", "hc", "touch", "/tmp/ok")
-    until(lambda: inspect(shoald, "hc")["State"]["Health"]["Status"] == "healthy", "it becomes healthy")
+    until(lambda: inspect(shoald, "hc")["State"]["Health"]["Status"] == "healthy", "the container becomes healthy")
     assert "(healthy)" in shoald.docker("ps")
     assert shoald.docker("ps", "-q", "--filter", "health=healthy") != ""
     shoald.docker("pause", "hc")
@@ -239,7 +239,7 @@ def test_a_slow_health_check_times_out(shoald: Daemon) -> None:
         "1",
     ]
     shoald.docker("run", "-d", "--name", "hc", *check, *SLEEP)
-    until(lambda: inspect(shoald, "hc")["State"]["Health"]["Status"] == "unhealthy", "it becomes unhealthy")
+    until(lambda: inspect(shoald, "hc")["State"]["Health"]["Status"] == "unhealthy", "the container becomes unhealthy")
     assert inspect(shoald, "hc")["State"]["Health"]["Log"][-1]["Output"] == "Health check exceeded timeout (100ms)"
 
 
@@ -262,8 +262,10 @@ def test_container_id_appears_in_docker_compatible_paths(shoald: Daemon) -> None
     info = shoald.ask("/info")
     root, driver = Path(info["DockerRootDir"]), info["Driver"]
     layer = (root / "image" / driver / "layerdb" / "mounts" / shown["Id"] / "mount-id").read_text()
-    until(lambda: (root / driver / layer / "diff" / "x").exists(), "its files are there")
-    assert not (root / driver / layer / "diff").is_symlink(), "cAdvisor counts what is in it"
+    until(lambda: (root / driver / layer / "diff" / "x").exists(), "the file appears in the writable layer")
+    assert not (root / driver / layer / "diff").is_symlink(), (
+        "cAdvisor measures this directory and does not follow symlinks"
+    )
 
 
 def test_very_low_nofile_ulimit_works(shoald: Daemon) -> None:
@@ -323,7 +325,7 @@ def test_update_removes_cpu_and_pids_limits(shoald: Daemon) -> None:
 def test_update_removes_device_io_limits(shoald: Daemon) -> None:
     disk = next((place for name in os.listdir("/sys/block") if (place := Path("/dev", name)).is_block_device()), None)
     if disk is None:
-        pytest.skip("this machine has no disk in /dev")
+        pytest.skip("this host has no block device in /dev")
     shoald.docker("run", "-d", "--name", "slow", "--device-read-bps", f"{disk}:1mb", *SLEEP)
     group = Cgroup(f"{Settings(root=shoald.root, state=shoald.state).cgroup_root}/{inspect(shoald, 'slow')['Id']}")
     file, part = ("io.max", "io") if group.hierarchies.version == 2 else ("blkio.throttle.read_bps_device", "blkio")
@@ -517,7 +519,7 @@ def test_container_runs_with_non_default_runtime(shoald: Daemon) -> None:
     known = shoald.ask("/info")["Runtimes"]
     other = next((name for name in known if name != "crun"), None)
     if other is None:
-        pytest.skip("there is one runtime on this machine")
+        pytest.skip("this host has only one runtime")
     shoald.docker("run", "-d", "--name", "other", "--runtime", other, *SLEEP)
     found = inspect(shoald, "other")
     assert found["HostConfig"]["Runtime"] == other
@@ -530,7 +532,7 @@ def test_container_runs_with_non_default_runtime(shoald: Daemon) -> None:
     assert shoald.docker("exec", "other", "echo", "hello") == "hello\n"
     shoald.docker("restart", "-t", "0", "other")
     refused = shoald.docker_result("run", "--rm", "--runtime", "nope", "busybox", "true")
-    assert f"this node has {', '.join(known)}" in refused.stderr
+    assert f"available runtimes are {', '.join(known)}" in refused.stderr
 
 
 def test_list_filters(shoald: Daemon) -> None:
@@ -601,7 +603,7 @@ def test_docker_py_drives_a_container(shoald: Daemon) -> None:
         container = client.containers.run(
             "busybox", ["sh", "-c", "echo hello; sleep 1000"], detach=True, name="py", mem_limit="32m"
         )
-        until(lambda: container.logs() == b"hello\n", "it has said hello")
+        until(lambda: container.logs() == b"hello\n", "the container has logged hello")
         container.reload()
         assert (container.status, container.attrs["HostConfig"]["Memory"]) == ("running", 32 << 20)
         container.update(mem_limit="64m", memswap_limit="128m")

@@ -74,14 +74,16 @@ def test_containers_survive_daemon_crash_and_exits_are_recovered(fragile: Daemon
     fragile.kill()
     (root / "go").touch()
     (second / "root" / "go").touch()
-    until(lambda: not root.exists() and not second.exists(), "both ended without a daemon")
+    until(lambda: not root.exists() and not second.exists(), "both containers exit while the daemon is down")
     fragile.start()
     assert _inspect(fragile, "stays")["State"]["Pid"] == pid
     assert fragile.docker("exec", "stays", "echo", "hello") == "hello\n"
-    until(lambda: _inspect(fragile, "ends")["State"]["Status"] == "exited", "its end is known")
+    until(lambda: _inspect(fragile, "ends")["State"]["Status"] == "exited", "the exit is recorded")
     assert _inspect(fragile, "ends")["State"]["ExitCode"] == 5
     assert fragile.docker("logs", "ends") == "bye\n"
-    until(lambda: _inspect(fragile, "again")["State"]["Status"] == "running", "its policy started it again")
+    until(
+        lambda: _inspect(fragile, "again")["State"]["Status"] == "running", "the restart policy restarts the container"
+    )
     assert _inspect(fragile, "again")["RestartCount"] == 1
     for name in ("stays", "ends", "again"):
         fragile.discard(name)
@@ -95,7 +97,10 @@ def test_manual_stop_persists_across_crash_only_for_unless_stopped(fragile: Daem
         fragile.docker("stop", name)
     fragile.kill()
     fragile.start()
-    until(lambda: _inspect(fragile, "always")["State"]["Running"], "a new daemon starts what always runs")
+    until(
+        lambda: _inspect(fragile, "always")["State"]["Running"],
+        "the new daemon starts the container with restart policy always",
+    )
     assert not _inspect(fragile, "unless-stopped")["State"]["Running"]
     fragile.discard("always", "unless-stopped")
 
@@ -157,7 +162,7 @@ def _inspect(fragile: Daemon, name: str) -> dict[str, Any]:
 def _check_consistency(fragile: Daemon) -> None:
     """Check that the resources on the host match exactly the containers and states that the API reports."""
     try:
-        until(lambda: _actual_resources(fragile) == _expected_resources(fragile), "machine and API agree")
+        until(lambda: _actual_resources(fragile) == _expected_resources(fragile), "the host matches the API")
     except AssertionError:
         raise AssertionError(_differences(fragile)) from None
     for container in fragile.ask("/containers/json"):
@@ -173,7 +178,7 @@ def _expected_resources(fragile: Daemon) -> dict[str, set[str]]:
     volumes = {m["Name"] for c in containers for m in c["Mounts"]}
     ports = {str(p["PublicPort"]) for c in containers for p in c["Ports"]}
     return {
-        "mounts": running, "cgroups": running, "monitors": running, "namespaces": running, "folders": known, "volumes": volumes,
+        "mounts": running, "cgroups": running, "monitors": running, "namespaces": running, "directories": known, "volumes": volumes,
         "interfaces": {str(len(running))}, "ports": ports,
     }  # fmt: skip
 
@@ -187,7 +192,7 @@ def _actual_resources(fragile: Daemon) -> dict[str, set[str]]:
         "cgroups": _ids(seen.cgroups),
         "monitors": _ids(seen.processes),
         "namespaces": _ids(folder for folder in seen.folders if "/netns/" in folder),
-        "folders": _ids(folder for folder in seen.folders if "/root/containers/" in folder),
+        "directories": _ids(folder for folder in seen.folders if "/root/containers/" in folder),
         "volumes": {volume["Name"] for volume in fragile.ask("/volumes")["Volumes"]},
         "interfaces": {str(sum(link.startswith("veth") for link in seen.links))},
         "ports": set(published),
@@ -201,7 +206,7 @@ def _ids(texts: Iterable[str]) -> set[str]:
 def _differences(fragile: Daemon) -> str:
     traces, claims = _actual_resources(fragile), _expected_resources(fragile)
     lines = [
-        f"{kind}: {traces[kind]} on the machine, {claims[kind]} by the API"
+        f"{kind}: {traces[kind]} on the host, {claims[kind]} according to the API"
         for kind in claims
         if traces[kind] != claims[kind]
     ]

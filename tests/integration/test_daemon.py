@@ -73,7 +73,7 @@ def child_pids(pid: int) -> list[int]:
 def manager_pid(node: Daemon) -> int:
     """Return the PID of the manager process once it serves requests."""
     node.ask("/nodes")
-    return until(node.manager, "the manager runs") or 0
+    return until(node.manager, "the manager is running") or 0
 
 
 @contextmanager
@@ -110,7 +110,7 @@ def test_killed_manager_is_restarted(node: Daemon) -> None:
     daemon_pid, manager = node.process.pid, manager_pid(node)
     node.docker("secret", "create", "kept", "-", stdin="x")
     os.kill(manager, signal.SIGKILL)
-    until(lambda: not is_alive(manager), "it ended")
+    until(lambda: not is_alive(manager), "the manager has exited")
     assert node.docker("secret", "ls", "--format", "{{.Name}}") == "kept\n"
     assert manager_pid(node) != manager
     assert (node.process.pid, state(node, "web")["Pid"]) == (daemon_pid, pid)
@@ -122,7 +122,7 @@ def test_killed_manager_is_restarted(node: Daemon) -> None:
         node.docker("secret", "rm", "new")
         return "secret create" in node.docker("events", "--since", "1m", "--until", "0s", "--filter", "secret=new")
 
-    until(receives_cluster_events, "the cluster's events are heard again")
+    until(receives_cluster_events, "cluster events are received again")
 
 
 def test_truncated_stream_makes_the_client_fail(node: Daemon) -> None:
@@ -133,7 +133,7 @@ def test_truncated_stream_makes_the_client_fail(node: Daemon) -> None:
             assert logs.stdout is not None
             assert logs.stdout.readline()
             os.kill(manager_pid(node), signal.SIGKILL)
-            until(lambda: logs.poll() is not None, "the client notices")
+            until(lambda: logs.poll() is not None, "the client exits")
             assert logs.returncode != 0
         services.remove("talker")
 
@@ -161,7 +161,7 @@ def test_restarted_daemon_adopts_running_containers(node_with_former_cgroup: Dae
     node.docker("pause", "paused")
     manager = manager_pid(node)
     node.kill()
-    until(lambda: not is_alive(manager), "the manager ends with its daemon")
+    until(lambda: not is_alive(manager), "the manager exits with its daemon")
     assert is_alive(pid)
     node.new = False  # the next daemon needs no fresh interpreter
     node.flags = ()
@@ -193,14 +193,16 @@ def test_exits_during_daemon_downtime_are_handled_after_restart(node: Daemon) ->
     for pid in pids.values():
         Path(f"/proc/{pid}/root/go").touch()
     os.kill(victim, signal.SIGKILL)
-    until(lambda: not any(is_alive(pid) for pid in (*pids.values(), victim)), "they have ended")
+    until(lambda: not any(is_alive(pid) for pid in (*pids.values(), victim)), "the containers have exited")
     node.start()
-    assert node.docker("wait", "plain", "victim") == "7\n137\n", "their monitors may tell a moment after the end"
+    assert node.docker("wait", "plain", "victim") == "7\n137\n", (
+        "the monitors may report the exit codes shortly after the exit"
+    )
     ended = state(node, "plain")
     assert (ended["Status"], ended["ExitCode"], ended["Running"], ended["Pid"]) == ("exited", 7, False, 0)
     assert node.docker("logs", "plain") == "before\nafter\n"
-    until(lambda: "No such" in node.docker_result("inspect", "gone").stderr, "--rm is kept")
-    until(lambda: node.docker("logs", "again").count("after") > 1, "the restart policy goes on")
+    until(lambda: "No such" in node.docker_result("inspect", "gone").stderr, "the --rm container is removed")
+    until(lambda: node.docker("logs", "again").count("after") > 1, "the restart policy restarts the container")
 
 
 def test_second_daemon_on_the_same_directories_is_refused(node: Daemon) -> None:
@@ -212,7 +214,7 @@ def test_second_daemon_on_the_same_directories_is_refused(node: Daemon) -> None:
         done = subprocess.run(
             node.inside(*command, *flags), capture_output=True, text=True, timeout=30, cwd=REPO, check=False
         )
-        sentence = f"shoald: another shoald already uses the {name} folder {node.folder / name}"
+        sentence = f"shoald: {name} directory {node.folder / name} is in use by another shoald"
         assert (done.returncode, done.stderr.count("\n")) == (1, 1), done.stderr
         assert done.stderr.startswith(sentence)
     assert node.curl("/_ping") == "OK"
@@ -223,7 +225,7 @@ def test_unprivileged_users_cannot_read_container_files(node: Daemon) -> None:
     start(node, "web", "-v", "data:/data", command=("sh", "-c", "echo x | tee /data/file /tmp/file; exec sleep 100000"))
     rootfs = node.root / "rootfs" / node.docker("ps", "-q", "--no-trunc").strip()
     files = [node.root / "volumes/data/_data/file", rootfs / "merged/tmp/file", rootfs / "upper/tmp/file"]
-    until(lambda: all(file.exists() for file in files), "the container has written")
+    until(lambda: all(file.exists() for file in files), "the container has written its files")
 
     def readable(files: Sequence[Path] = files) -> list[Path]:
         """Return the files that an unprivileged user can read by path."""
@@ -267,7 +269,7 @@ def test_two_daemons_share_one_network_namespace(node: Daemon) -> None:
         theirs.remove_all()
         assert other.stop() == 0
         assert fetch(8081)
-        assert fetch(8091), "no end of a daemon touches its containers' ports"
+        assert fetch(8091), "stopping a daemon does not affect its containers' ports"
         other.start()
         other.docker("rm", "-f", "web")
         assert not fetch(8091)
@@ -294,13 +296,13 @@ def test_a_fresh_machine_needs_no_configuration(empty_host: Daemon) -> None:
                 lambda: (
                     subprocess.run(["docker", "-H", host, "version"], capture_output=True, check=False).returncode == 0
                 ),
-                "it answers",
+                "the daemon responds",
             )
             run("docker", "-H", host, "load", "-i", str(busybox_archive()))
             assert run("docker", "-H", host, "run", "--rm", "busybox", "echo", "hello") == "hello\n"
             assert run("docker", "-H", host, "info", "-f", "{{.DockerRootDir}}") == "/var/lib/shoal\n"
             state = ("docker", "-H", host, "info", "-f", "{{.Swarm.LocalNodeState}}")
-            until(lambda: run(*state) == "active\n", "it is a cluster of its own")
+            until(lambda: run(*state) == "active\n", "the node has formed a single-node cluster")
         finally:
             process.terminate()
             assert process.wait(30) == 0, log.read_text()

@@ -49,21 +49,21 @@ def startup_error(host: Daemon, *flags: str) -> str:
 @pytest.mark.parametrize(
     ("flags", "words"),
     [
-        (["--root", "/proc/shoal"], "the root folder /proc/shoal cannot be used"),
+        (["--root", "/proc/shoal"], "cannot use root directory /proc/shoal"),
         (
             ["--root", "/bin/busybox"],
-            "the root folder /bin/busybox cannot be used (File exists): choose another one by --root",
+            "cannot use root directory /bin/busybox (File exists): choose another with --root",
         ),
-        (["--state", "/bin/busybox/x"], "the state folder /bin/busybox/x cannot be used (Not a directory)"),
-        (["--runtime", "/bin/false"], "/bin/false is no OCI runtime: it does not answer --version"),
-        (["--runtime", "no-such-runtime"], "runtime 'no-such-runtime' is not on this machine: install it"),
-        (["--conmon", "/bin/false"], "/bin/false is no conmon: it does not answer --version"),
+        (["--state", "/bin/busybox/x"], "cannot use state directory /bin/busybox/x (Not a directory)"),
+        (["--runtime", "/bin/false"], "/bin/false is not a working OCI runtime (--version check failed)"),
+        (["--runtime", "no-such-runtime"], "runtime executable 'no-such-runtime' not found: install it"),
+        (["--conmon", "/bin/false"], "/bin/false is not a working conmon binary (--version check failed)"),
         (
             ["--state", "/dev/shm/" + "x" * 120],
-            "more than 107 bytes, which the kernel does not take: choose a shorter --state",
+            "exceeds the kernel's limit of 107 bytes: choose a shorter --state",
         ),
         (["--hosts", "unix:///bin/busybox/x.sock"], "cannot listen on unix:///bin/busybox/x.sock"),
-        (["--hosts", "tcp://127.0.0.1:2375"], "needs mutual TLS: give --tls-ca, --tls-cert, --tls-key too"),
+        (["--hosts", "tcp://127.0.0.1:2375"], "requires mutual TLS: set --tls-ca, --tls-cert, --tls-key"),
     ],
 )
 def test_startup_failure_explains_why(host: Daemon, flags: list[str], words: str) -> None:
@@ -77,7 +77,7 @@ def test_root_on_overlayfs_is_refused(host: Daemon) -> None:
     options = ",".join(f"{layer.name}dir={layer}" for layer in layers)
     run("mount", "-t", "overlay", "overlay", "-o", options, str(point))
     try:
-        assert "a --root on ext4, xfs, btrfs or tmpfs, not on an overlayfs" in startup_error(host, "--root", str(point))
+        assert "a --root on ext4, xfs, btrfs or tmpfs, not overlayfs" in startup_error(host, "--root", str(point))
     finally:
         run("umount", str(point))
 
@@ -87,9 +87,7 @@ def test_a_root_that_cannot_be_written_is_refused(host: Daemon) -> None:
     point.mkdir()
     run("mount", "-t", "tmpfs", "-o", "ro", "x", str(point))
     try:
-        assert f"the root folder {point} cannot be used (Read-only file system)" in startup_error(
-            host, "--root", str(point)
-        )
+        assert f"cannot use root directory {point} (Read-only file system)" in startup_error(host, "--root", str(point))
     finally:
         run("umount", str(point))
 
@@ -101,7 +99,7 @@ def test_check_prints_the_settings_and_starts_nothing(host: Daemon) -> None:
     assert not host.socket.exists()
     bad = launch(host, "--check", "--log-level", "loud")
     assert (bad.returncode, bad.stdout) == (1, "")
-    assert bad.stderr == "shoald: invalid log-level 'loud': known are debug, info, warning, error\n"
+    assert bad.stderr == "shoald: invalid log-level 'loud': must be one of debug, info, warning, error\n"
 
 
 @pytest.fixture(scope="module")
@@ -125,8 +123,8 @@ def test_port_in_use_is_reported(host: Daemon, authority: CertificateAuthority) 
 
 def test_mismatched_tls_key_is_reported(host: Daemon, authority: CertificateAuthority) -> None:
     said = startup_error(host, "--hosts", "tcp://127.0.0.1:2377", *tls_flags(authority, "client"))
-    assert "cannot be used" in said
-    assert "the key is the certificate's" in said
+    assert "failed to load TLS files" in said
+    assert "the key must match the certificate" in said
 
 
 def test_socket_in_use_is_not_replaced(host: Daemon) -> None:
@@ -134,7 +132,9 @@ def test_socket_in_use_is_not_replaced(host: Daemon) -> None:
     with socket.socket(socket.AF_UNIX) as other:
         other.bind(str(path))
         other.listen()
-        assert f"another daemon already listens on unix://{path}" in startup_error(host, "--hosts", f"unix://{path}")
+        assert f"another daemon is already listening on unix://{path}" in startup_error(
+            host, "--hosts", f"unix://{path}"
+        )
     assert path.exists()
 
 
@@ -172,7 +172,7 @@ def test_tcp_requires_client_certificate_from_the_ca(host: Daemon, authority: Ce
         pki = authority.folder
         page = ("curl", "-sS", "--cacert", str(authority.file), "--cert", f"{pki}/client.pem", "--key")
         page = (*page, f"{pki}/client-key.pem", "-H", "Origin: https://pages.example", "https://127.0.0.1:2376/_ping")
-        assert "requests from web pages of other sites are refused" in run(*host.inside(*page))
+        assert "cross-origin requests are not allowed" in run(*host.inside(*page))
     assert "Traceback" not in host.tail(1000)
 
 
@@ -198,6 +198,6 @@ def test_containers_do_not_inherit_daemon_umask_or_nofile_limit() -> None:
 def test_standalone_node_does_not_load_cryptography_library() -> None:
     with daemon(new=True) as alone:
         assert alone.process is not None
-        until(lambda: "session begins" in alone.tail(), "its session")
+        until(lambda: "session established" in alone.tail(), "the session is established")
         assert alone.ask("/info")["Swarm"]["NodeID"]
         assert "/cryptography/" not in Path(f"/proc/{alone.process.pid}/maps").read_text()

@@ -134,7 +134,7 @@ async def test_usage_stream_reports_task_cpu_and_memory(shoald: Daemon, services
     """Two clients get identical figures, because the nodes are queried once for both."""
     create = ("service", "create", "-d", "--stop-signal", "KILL", "--name", "busy", "busybox")
     shoald.docker(*create, "sh", "-c", "while sleep 0.05; do seq 10000 >/dev/null; done")
-    until(lambda: "Running" in shoald.docker("service", "ps", "busy"), "the task runs")
+    until(lambda: "Running" in shoald.docker("service", "ps", "busy"), "the task is running")
     [task] = services.tasks("busy")
     async with (
         open_dashboard(shoald, built) as page,
@@ -179,7 +179,10 @@ async def test_compose_file_is_planned_and_deployed(shoald: Daemon, services: Se
         made = await page.json("POST", "/dashboard/project", {"name": "shop", "text": text})
         plan = await page.json("POST", "/shoal/v1/cluster/stacks/shop?dry-run=1", made["deployment"])
         assert {step["Name"]: step["Action"] for step in plan["Steps"]}["shop_web"] == "create"
-        assert "compose.yaml, line 7: MISSING is not set, so it is empty (a $ itself is $$)" in plan["Notes"]
+        assert (
+            "compose.yaml, line 7: variable MISSING is not set, defaulting to an empty string (use $$ for a literal $)"
+            in plan["Notes"]
+        )
         await page.json("POST", "/shoal/v1/cluster/stacks/shop", made["deployment"])
         stack = await page.json("GET", "/shoal/v1/cluster/stacks/shop")
         assert "@" in stack["Revisions"][-1]["By"]  # same format as `shoal up`

@@ -95,10 +95,12 @@ async def test_session_token_is_revoked_with_its_parent_token(at: UserApi) -> No
         page, other, third = [await log_in() for _ in range(3)]
         assert len({token, page, other, third}) == 4
         assert (await request_session("GET", page))[1]["user"]["name"] == "ann"
-        assert await request_session("POST", page) == (200, {"token": page}), "it cannot make itself last longer"
+        assert await request_session("POST", page) == (200, {"token": page}), (
+            "a session token cannot extend its own lifetime"
+        )
         assert [await status("DELETE", page), await status("GET", token)] == [204, 200]
         await wait_for_value(lambda: status("GET", page), 401)
-        assert await status("DELETE", token) == 204, "what somebody made for a longer time stays"
+        assert await status("DELETE", token) == 204, "logging out does not revoke a long-lived token"
         (page_shown,) = [one for one in await at.call("GET", f"{PATH}/ann/tokens") if one["ID"] == _token_id(third)]
         assert page_shown["Kind"] == "dashboard"
         await at.call("DELETE", f"{PATH}/ann/tokens/{_token_id(third)}")

@@ -126,16 +126,23 @@ def test_a_database_survives_the_loss_of_each_node(made: ClusterLab, tmp_path: P
             host.kill()
             until_written()
             host.start()
-            until(lambda: healthy_members(made) == homes, "each member is back where its data is", timeout=TIMEOUT)
+            until(
+                lambda: healthy_members(made) == homes,
+                "each member is back on the node that holds its data",
+                timeout=TIMEOUT,
+            )
 
         away = next(number for number, host in homes.items() if host is not first)
         homes[away].kill()
-        until(lambda: away not in healthy_members(made), "a member is away")
+        until(lambda: away not in healthy_members(made), "a member is down")
         first.docker("service", "update", "--detach", "--env-add", "NEW=1", "shop_db")
-        until(lambda: f"waits for shop_db.{away} to be healthy" in update_status(first)["Message"], "the update waits")
+        until(
+            lambda: f"waiting for shop_db.{away} to be healthy" in update_status(first)["Message"],
+            "the update is waiting",
+        )
         until_written()
         homes[away].start()
-        until(lambda: update_status(first)["State"] == "completed", "the update is over", timeout=TIMEOUT)
+        until(lambda: update_status(first)["State"] == "completed", "the update has completed", timeout=TIMEOUT)
         assert healthy_members(made) == homes
 
         (tmp_path / "more.yaml").write_text(PUBLISH_PORT_YAML + FAST_FAILOVER_YAML)
@@ -147,9 +154,13 @@ def test_a_database_survives_the_loss_of_each_node(made: ClusterLab, tmp_path: P
         until_written()
         homes[lost].start()
         made.cluster.until_ready(timeout=TIMEOUT)
-        until(lambda: healthy_members(made) == now, "the old member has no place any more", timeout=TIMEOUT)
+        until(lambda: healthy_members(made) == now, "the old member is not restored", timeout=TIMEOUT)
         assert service_containers(homes[lost], "shop_db") == []
         until_written()
         written = acknowledged()
     for host in now.values():  # a member that just lost its leader may refuse requests
-        until(lambda host=host: written <= stored_numbers(made, host), f"{host.name} has all of it", timeout=TIMEOUT)  # type: ignore[misc]
+        until(
+            lambda host=host: written <= stored_numbers(made, host),
+            f"{host.name} has all acknowledged writes",
+            timeout=TIMEOUT,
+        )  # type: ignore[misc]

@@ -68,7 +68,7 @@ def test_replicas_of_database_under_writes_are_consistent(nodes: DaemonCluster, 
     file.write_text(bank_project(0))
     assert nodes[0].shoal("up", "-d", "-f", str(file)).returncode == 0
     (home,) = until(lambda: [node for node in nodes.daemons if volume_path(node)], "the volume is on a node") or ()
-    until(lambda: is_populated(volume_path(home)), "the database is there")
+    until(lambda: is_populated(volume_path(home)), "the database is populated")
 
     file.write_text(bank_project(2))
     assert nodes[0].shoal("up", "-d", "-f", str(file)).returncode == 0
@@ -76,7 +76,7 @@ def test_replicas_of_database_under_writes_are_consistent(nodes: DaemonCluster, 
     for number, node in enumerate(others):
         copy = until(
             lambda node=node: replica_path(node),
-            lambda: f"a copy is there; log of the home:\n{home.tail()}",
+            lambda: f"a replica exists; log of the primary:\n{home.tail()}",
             timeout=60,
         )
         assert copy is not None
@@ -110,18 +110,22 @@ def test_hooks_run_in_container_before_and_after_replication(nodes: DaemonCluste
         copies = (replica_path(node, "dumps_good") for node in nodes.daemons)
         return "".join(copy.joinpath("dump").read_text() for copy in copies if copy and (copy / "dump").exists())
 
-    until(lambda: dump() == "all\n", "a copy has what the command wrote", timeout=150)
+    until(lambda: dump() == "all\n", "a replica has the output of the pre-copy hook", timeout=150)
     (home,) = (found for node in nodes.daemons if (found := volume_path(node, "dumps_good")))
-    until(lambda: not (home / "dump").exists(), "the command behind the copy has removed it")
+    until(lambda: not (home / "dump").exists(), "the post-copy hook has removed the dump")
 
     def replication_error() -> str:
         found = {one["Name"]: one for one in nodes[0].ask("/shoal/v1/cluster/volumes")}
         return str(found["dumps_bad"]["Trouble"])
 
     # the first snapshot may predate the container
-    until(lambda: "(before) in container dumps" in replication_error(), replication_error, timeout=150)
+    until(
+        lambda: "pre_copy hook \"sh -c 'echo no room; exit 3'\" in container dumps" in replication_error(),
+        replication_error,
+        timeout=150,
+    )
     assert "no room" in replication_error()
-    until((home.parents[1] / "dumps_bad" / "_data" / "behind").exists, "the command behind runs in any case")
+    until((home.parents[1] / "dumps_bad" / "_data" / "behind").exists, "the post-copy hook runs even after a failure")
 
 
 def volume_path(node: Daemon, name: str = "shop_data") -> Path | None:

@@ -35,7 +35,7 @@ def test_daemon_defaults_apply_unless_container_overrides_them(node: Daemon) -> 
 
 
 @pytest.mark.skipif(
-    cgroup_hierarchies().version == 2, reason="with version 2 every container has a namespace of its own"
+    cgroup_hierarchies().version == 2, reason="with cgroup v2, every container has a private cgroup namespace"
 )
 def test_privileged_and_old_api_containers_use_host_cgroup_namespace(node: Daemon) -> None:
     shown = ("inspect", "--format", "{{.HostConfig.CgroupnsMode}}")

@@ -54,7 +54,9 @@ def nothing_is_left(lab: ClusterLab) -> Iterator[None]:
     yield
     for host in lab.hosts:
         if left := wireguard_leftovers(host):
-            lab.cluster.until(lambda: wireguard_leftovers(host) == "", f"all is gone from {host.name}: {left}")  # noqa: B023
+            lab.cluster.until(
+                lambda: wireguard_leftovers(host) == "", f"no WireGuard state is left on {host.name}: {left}"
+            )  # noqa: B023
 
 
 def wireguard_leftovers(host: Host) -> str:
@@ -90,7 +92,7 @@ def run_doctor(lab: ClusterLab) -> str:
 def encrypted_service(lab: ClusterLab) -> Iterator[None]:
     """Create the encrypted network with a responding task on each host."""
     with network(lab, "secret", "--opt", "encrypted"), service(lab, "web", 3, *GLOBAL_FLAGS, "--network", "secret"):
-        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "each reaches each")
+        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "all tasks reach each other")
         yield
 
 
@@ -101,7 +103,7 @@ def test_no_plaintext_appears_on_the_wire(lab: ClusterLab) -> None:
             assert fetch_all_pairs(lab) == [PLAINTEXT] * 9
             host = lab.workers[0]
             container = service_containers(host, "web")[0]
-            assert fetch_each(host, container, *["web"] * 3) == [PLAINTEXT] * 3, "by name, over the service's address"
+            assert fetch_each(host, container, *["web"] * 3) == [PLAINTEXT] * 3, "by name, through the service VIP"
         for one in seen:
             assert not one.texts, one.texts
             assert one.kinds[WIREGUARD] >= 20, one.kinds
@@ -131,7 +133,7 @@ def test_unencrypted_network_shows_plaintext_on_the_wire(lab: ClusterLab) -> Non
         target = container_address(two, service_containers(two, "plain")[0], "open")
         with capture_frames(two, PLAINTEXT) as seen:
             lab.cluster.until(
-                lambda: fetch(one, service_containers(one, "plain")[0], target) == PLAINTEXT, "the other answers"
+                lambda: fetch(one, service_containers(one, "plain")[0], target) == PLAINTEXT, "the other task responds"
             )
         assert seen.texts[VXLAN]
 
@@ -151,13 +153,15 @@ def test_key_rotation_keeps_connections_open(lab: ClusterLab) -> None:
             stream = ("iperf3", "-c", address, "-t", "14", "-i", "0.5", "-b", "2M", "-J")
             with subprocess.Popen(one.command(*inside[0], *stream), stdout=subprocess.PIPE, text=True) as client:
                 lab.managers[0].shoal("network", "rotate-keys")
-                lab.cluster.until(lambda: not set(public_keys(lab)) & set(before), "all have new keys", timeout=14)
+                lab.cluster.until(
+                    lambda: not set(public_keys(lab)) & set(before), "all nodes have new keys", timeout=14
+                )
                 said = json.loads(client.communicate()[0])
             server.stdout.read()
         assert "error" not in said, said["error"]
         moved = [interval["sum"]["bytes"] for interval in said["intervals"]]
         assert longest_stall(moved) <= 8, moved
-        assert len(wireguard_peers(one)) == len(wireguard_peers(two)) == 2, "former keys are forgotten"
+        assert len(wireguard_peers(one)) == len(wireguard_peers(two)) == 2, "old keys are removed"
         for host, former in zip(lab.hosts, private, strict=True):
             kept = host.run("cat", KEY_FILE)
             assert private_key(host) in kept
@@ -191,24 +195,24 @@ def test_recovers_from_kills_without_leaking_plaintext(lab: ClusterLab) -> None:
         seen = capture_traffic(watching, lab)
         first = wireguard_pid(one)
         one.run("kill", "-9", str(first))
-        lab.cluster.until(lambda: wireguard_pid(one) not in (0, first), "it is there again")
-        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "each reaches each again")
+        lab.cluster.until(lambda: wireguard_pid(one) not in (0, first), "wireguard-go is restarted")
+        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "all tasks reach each other again")
         second = wireguard_pid(one)
         one.kill_daemon()
-        assert set(fetch_from_host(lab, one)) == {PLAINTEXT}, "all goes on without the daemon"
+        assert set(fetch_from_host(lab, one)) == {PLAINTEXT}, "traffic continues without the daemon"
         one.run("kill", "-9", str(second))
-        assert fetch_from_host(lab, one) == ["", ""], "nobody is reached without encryption"
+        assert fetch_from_host(lab, one) == ["", ""], "no task is reachable without encryption"
         one.start()
         one.wait()
-        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "a new daemon heals it")
+        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "the restarted daemon restores connectivity")
         third = wireguard_pid(one)
         one.kill_daemon()
         one.start()
         one.wait()
-        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "each reaches each")
-        assert wireguard_pid(one) == third, "a new daemon finds the process of the one before"
+        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "all tasks reach each other")
+        assert wireguard_pid(one) == third, "the restarted daemon adopts the running wireguard-go process"
         one.run("ip", "link", "delete", DEVICE)
-        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "a device that somebody removed comes back")
+        lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "the deleted device is recreated")
     for each in seen:
         assert not each.texts
         assert not each.kinds[VXLAN]
@@ -240,7 +244,7 @@ def test_plaintext_vxlan_frames_are_dropped(lab: ClusterLab) -> None:
         one.run("nft", "delete", "table", "inet", "shoal_wg")
         with capture_frames(one, PLAINTEXT, tunnel) as taken:
             two.run("python3", "-c", FORGE_FRAME_SCRIPT, number, address)
-        assert (refused.texts.total(), taken.texts.total()) == (0, 5), "the rules alone refuse it"
+        assert (refused.texts.total(), taken.texts.total()) == (0, 5), "only the nftables rules drop the frame"
         with pytest.raises(LabError, match="table shoal_wg"):
             run_doctor(lab)
         assert "repaired" in lab.managers[0].shoal("network", "doctor", "--repair")

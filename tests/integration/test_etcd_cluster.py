@@ -52,7 +52,7 @@ def kill_leaders(cluster: DaemonCluster, services: Services, server: EtcdCluster
     leader = cluster.leader(cluster[0])
     leader.kill()
     other = next(one for one in cluster.daemons[:3] if one is not leader)
-    until(lambda: cluster.leader(other) is not leader, "another manager leads", every=0.1)
+    until(lambda: cluster.leader(other) is not leader, "another manager is the leader", every=0.1)
     other.docker("service", "scale", "--detach", "web=6")
     leader.start()
     cluster.until_nodes(other, 4, managers=3)
@@ -64,7 +64,7 @@ def promote_and_demote(cluster: DaemonCluster) -> None:
     id, store = cluster.node_id(cluster[3]), current_store(cluster[0])
     cluster[0].docker("node", "promote", id)
     cluster.until_nodes(cluster[0], 4, managers=4)
-    until(lambda: current_store(cluster[3]) == store, "the new manager serves from where the others do", every=0.1)
+    until(lambda: current_store(cluster[3]) == store, "the new manager uses the same store as the others", every=0.1)
     cluster[0].docker("node", "demote", id)
     cluster.until_nodes(cluster[0], 4, managers=3)
 
@@ -95,5 +95,5 @@ def test_cluster_migrates_to_etcd_and_back(cluster: DaemonCluster) -> None:
         finally:
             first.docker("service", "rm", "web", check=False)
             for one in cluster.daemons:
-                until(lambda one=one: not one.ask("/containers/json"), "the containers are gone")  # type: ignore[misc]
+                until(lambda one=one: not one.ask("/containers/json"), "the containers are removed")  # type: ignore[misc]
             services.close()

@@ -124,9 +124,11 @@ async def test_requests_fail_without_etcd_quorum_and_recover_afterwards(cluster:
         await log.propose(b"before")
         for member in cluster.members[1:]:
             await asyncio.to_thread(member.kill)
-        with pytest.raises(Unavailable, match=r"no member of etcd at .* answers|did not take the change in time"):
+        with pytest.raises(Unavailable, match=r"etcd at .* is unavailable|timed out committing the change"):
             await log.propose(b"during")
-        with pytest.raises(Unavailable, match=r"no member of etcd at .* answers|does not answer in time"):
+        with pytest.raises(
+            Unavailable, match=r"etcd at .* is unavailable|timed out reading the latest committed state"
+        ):
             await log.barrier()
         await asyncio.to_thread(cluster.start)
         await propose_with_retry(log, b"after")
@@ -139,7 +141,7 @@ async def test_log_recovers_after_full_etcd_outage(cluster: EtcdCluster, tmp_pat
         await log.propose(b"before", leading=True)
         await asyncio.to_thread(cluster.kill)
         with pytest.raises(
-            Unavailable, match=r"no member of etcd at http://127.0.0.1:\d+.*: is it running, with a quorum"
+            Unavailable, match=r"etcd at http://127.0.0.1:\d+.*: check that it is running and has a quorum"
         ):
             await log.propose(b"during")
         async with asyncio.timeout(10):
@@ -166,10 +168,10 @@ async def test_revoked_lease_transfers_leadership(cluster: EtcdCluster, tmp_path
             await other.wait_for_leadership(True)
             await log.wait_for_leadership(False)
         assert await other.propose(b"mine", leading=True) == 1
-        with pytest.raises(Unavailable, match="not the leader any more"):
+        with pytest.raises(Unavailable, match="no longer the leader"):
             await log.propose(b"not mine", leading=True)
         async with asyncio.timeout(10):
-            while len((await election._client.range(*candidate_key_range(election))).kvs) != 2:  # noqa: ASYNC110 (etcd tells nobody)
+            while len((await election._client.range(*candidate_key_range(election))).kvs) != 2:  # noqa: ASYNC110 (there is no event to wait for)
                 await asyncio.sleep(0.05)
 
 

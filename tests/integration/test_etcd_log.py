@@ -84,7 +84,7 @@ async def test_single_leader_hands_over_immediately_on_resign(server: EtcdCluste
     async with open_replicas(server, prefix, "b") as [(second, _)], open_replicas(server, prefix, "a") as [(late, _)]:
         assert second.is_leader()
         assert not late.is_leader()
-        with pytest.raises(Unavailable, match="not the leader any more"):
+        with pytest.raises(Unavailable, match="no longer the leader"):
             await late.propose(b"x", leading=True)
         assert await late.propose(b"from a follower") == 1
         assert await second.propose(b"from the leader", leading=True) == 2
@@ -116,7 +116,7 @@ async def test_follower_takes_over_when_leader_port_is_closed(server: EtcdCluste
         async with asyncio.timeout(30):
             await second.wait_for_leadership(True)
             await first.wait_for_leadership(False)
-        with pytest.raises(Unavailable, match="not the leader any more"):
+        with pytest.raises(Unavailable, match="no longer the leader"):
             await first.propose(b"from the dead", leading=True)
         await second.propose(b"now me", leading=True)
         assert machine.data == [b"now me"]
@@ -140,9 +140,9 @@ async def test_leader_writes_are_rejected_after_its_election_key_is_deleted(
     async with open_replicas(server, prefix, "a") as [(log, machine)]:
         await log.propose(b"before", leading=True)
         await client.txn([], [delete_op(keys.election, prefix_end(keys.election))])
-        with pytest.raises(Unavailable, match="not the leader any more"):
+        with pytest.raises(Unavailable, match="no longer the leader"):
             await log.confirm_leadership()
-        with pytest.raises(Unavailable, match="not the leader any more"):
+        with pytest.raises(Unavailable, match="no longer the leader"):
             await log.propose(b"after", leading=True)
         async with asyncio.timeout(10):
             await log.wait_for_leadership(False)
@@ -154,7 +154,7 @@ async def test_leader_writes_are_rejected_after_its_election_key_is_deleted(
 async def test_stalled_leader_is_reelected_after_its_lease_expires(server: EtcdCluster, prefix: str) -> None:
     async with open_replicas(server, prefix, "a") as [(log, _)]:
         while log.is_leader():
-            time.sleep(0.05)  # noqa: ASYNC251 - the event loop stands still
+            time.sleep(0.05)  # noqa: ASYNC251 - blocks the event loop on purpose
         async with asyncio.timeout(30):
             await log.wait_for_leadership(True)
         assert log.is_leader()
@@ -165,12 +165,12 @@ async def test_managers_register_themselves_and_only_the_leader_removes_them(ser
         async with open_replicas(server, prefix, "b", "c") as ((other, _), (third, _)):
             await eventually(lambda: [m.id for m in log.members() if m.reachable] == ["a", "b", "c"])
             assert [m.id for m in log.members() if m.leader] == ["a"]
-            with pytest.raises(Unavailable, match="does not lead"):
+            with pytest.raises(Unavailable, match="is not the leader"):
                 await other.remove("c")
             await log.remove("c")
             await eventually(lambda: [m.id for m in log.members()] == ["a", "b"])
             await third.barrier()  # it can keep reading until it is stopped
-            with pytest.raises(Unavailable, match="not the leader any more"):
+            with pytest.raises(Unavailable, match="no longer the leader"):
                 await log.remove("a")
             async with asyncio.timeout(30):
                 await other.wait_for_leadership(True)
@@ -203,7 +203,7 @@ async def test_orphaned_entry_parts_are_ignored_and_deleted(
     server: EtcdCluster, prefix: str, client: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     keys = KeyLayout(prefix)
-    options = {"ttl": LONG_LEASE_TTL, "patience": LARGE_ENTRY_TIMEOUT, "snapshot_every": 5}
+    options = {"ttl": LONG_LEASE_TTL, "request_timeout": LARGE_ENTRY_TIMEOUT, "snapshot_every": 5}
     async with open_replicas(server, prefix, "a", **options) as [(log, machine)]:
         await log.propose(b"x")
 
@@ -257,7 +257,7 @@ async def test_a_large_state_is_read_in_pages(
 ) -> None:
     """Some etcd releases limit gateway responses to 4 MiB, which this test simulates."""
     large = b"x" * (3 << 20)
-    options = {"ttl": LONG_LEASE_TTL, "patience": LARGE_ENTRY_TIMEOUT, "snapshot_every": 6}
+    options = {"ttl": LONG_LEASE_TTL, "request_timeout": LARGE_ENTRY_TIMEOUT, "snapshot_every": 6}
     async with open_replicas(server, prefix, "a", **options) as [(log, machine)]:
         for n in range(6):  # 18 MiB: more than one page
             await log.propose(b"%d" % n + large)
@@ -359,7 +359,7 @@ async def _failing_watch(*args: object, **options: object) -> AsyncIterator[None
 async def test_wiped_etcd_is_rejected_with_a_clear_error(prefix: str) -> None:
     with (
         etcd() as server,
-        pytest.raises(ShoalError, match=r"was it recreated or restored|lost changes or was restored"),
+        pytest.raises(ShoalError, match=r"etcd was recreated or restored|lost data or was restored"),
     ):
         await _run_through_wipe(server, prefix)
 
@@ -387,7 +387,7 @@ async def test_etcd_over_tls_requires_a_client_certificate(tmp_path: Path) -> No
         trusted = {"store_ca": str(ca.file), "store_cert": str(mine), "store_key": str(mine_key)}
         context = tls_trust.create_client_context(ca.file)
         context.load_cert_chain(mine, mine_key)
-        until(lambda: server.members[0].healthy(context), "etcd answers")
+        until(lambda: server.members[0].healthy(context), "etcd responds")
         machine = Recorder()
         log = from_settings(Settings(store=store, **trusted), "a")
         async with log.run(machine):
@@ -395,10 +395,10 @@ async def test_etcd_over_tls_requires_a_client_certificate(tmp_path: Path) -> No
         assert machine.data == [b"x"]
         nameless = tls_trust.create_client_context(ca.file)
         stranger = EtcdLog(server.urls, "/shoal", "b", context=nameless, options=EtcdLogOptions(request_timeout=1))
-        with pytest.raises(Unavailable, match="no member of etcd"):
+        with pytest.raises(Unavailable, match=r"etcd at .* is unavailable"):
             async with stranger.run(Recorder()):
                 pass
-    with pytest.raises(InvalidArgument, match="certificates for etcd cannot be used"):
+    with pytest.raises(InvalidArgument, match="failed to load the etcd certificates"):
         from_settings(Settings(store="etcd://a:1", store_ca=str(mine_key)), "a")
 
 

@@ -65,7 +65,7 @@ async def test_external_ca_issues_node_certificates(server: FakeCfssl) -> None:
 async def test_user_certificate_with_server_usage_is_rejected(server: FakeCfssl) -> None:
     async with manager(CAConfig(external_cas=[external_ca_config(server)])) as one:
         wish = (one.cluster, one.context.vault, requests.generate_key_and_csr()[1], Peer("user1", USER_OU, "cluster0"))
-        with pytest.raises(Unavailable, match=r"for servers too, which a user's must not be: .* a profile 'client'"):
+        with pytest.raises(Unavailable, match=r"must not allow server authentication: add a profile 'client'"):
             await issue_certificate(*wish)
         server.profiles["client"] = [ExtendedKeyUsageOID.CLIENT_AUTH]
         assert not allows_server_auth(await issue_certificate(*wish))
@@ -105,14 +105,20 @@ async def test_root_rotates_to_external_ca_and_back(server: FakeCfssl) -> None:
 @pytest.mark.parametrize(
     ("spoil", "sentence"),
     [
-        ({"spoil": {"subject": {"CN": "manager0", "names": []}}}, "is for .*manager0"),
-        ({"spoil": {"subject": {"CN": "node1", "names": [*SUBJECT, {"OU": "shoal-manager"}]}}}, "is for .*manager"),
-        ({"spoil": {"certificate_request": requests.generate_key_and_csr()[1]}}, "another key"),
-        ({"spoil": {"hosts": ["shoal-worker", "node1", "shoal-manager"]}}, "host names shoal-worker, node1 alone"),
-        ({"spoil": {"hosts": ["node1"]}}, "host names shoal-worker, node1 alone"),
-        ({"life": timedelta(minutes=-1)}, "has ended already"),
-        ({"authority": True}, "is a CA's"),
-        ({"behind": MALFORMED_CERTIFICATE}, "a PEM text with BEGIN CERTIFICATE"),
+        ({"overrides": {"subject": {"CN": "manager0", "names": []}}}, "is for .*manager0"),
+        ({"overrides": {"subject": {"CN": "node1", "names": [*SUBJECT, {"OU": "shoal-manager"}]}}}, "is for .*manager"),
+        (
+            {"overrides": {"certificate_request": requests.generate_key_and_csr()[1]}},
+            "does not match the requested key",
+        ),
+        (
+            {"overrides": {"hosts": ["shoal-worker", "node1", "shoal-manager"]}},
+            "exactly the hostnames shoal-worker, node1:",
+        ),
+        ({"overrides": {"hosts": ["node1"]}}, "exactly the hostnames shoal-worker, node1:"),
+        ({"lifetime": timedelta(minutes=-1)}, "is expired"),
+        ({"issues_ca": True}, "is a CA certificate"),
+        ({"certificate_suffix": MALFORMED_CERTIFICATE}, "invalid certificate: .*BEGIN CERTIFICATE block"),
     ],
 )
 async def test_certificate_that_differs_from_the_request_is_rejected(
@@ -127,7 +133,7 @@ async def test_certificate_that_differs_from_the_request_is_rejected(
 
 
 async def test_certificate_from_another_root_is_rejected(server: FakeCfssl) -> None:
-    with pytest.raises(Unavailable, match="does not come from this cluster's root"):
+    with pytest.raises(Unavailable, match="was not issued by this cluster's root CA"):
         await sign_with_external_ca(
             [external_ca_config(server)], make_root_ca().certificate, requests.generate_key_and_csr()[1], NODE
         )

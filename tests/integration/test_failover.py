@@ -43,7 +43,7 @@ def whole(cluster: ClusterLab) -> Iterator[None]:
         call_host_api(cluster.managers[0], f"/services/{name}", method="DELETE")
     cluster.cluster.until_running("web", REPLICAS)
     for host in cluster.hosts:
-        cluster.cluster.until(lambda at=host: runs_assigned_tasks(cluster, at), f"{host.name} runs what it should")  # type: ignore[misc]
+        cluster.cluster.until(lambda at=host: runs_assigned_tasks(cluster, at), f"{host.name} runs its assigned tasks")  # type: ignore[misc]
 
 
 def runs_assigned_tasks(made: ClusterLab, host: Host) -> bool:
@@ -98,7 +98,7 @@ def wait_for_new_leader(made: ClusterLab, leader: Host) -> Host:
                 return made.host(found[0])
         return None
 
-    found = until(find_new_leader, "another manager leads")
+    found = until(find_new_leader, "another manager is the leader")
     assert found is not None
     return found
 
@@ -118,7 +118,7 @@ def test_killed_leader_is_replaced_without_restarting_other_tasks(cluster: Clust
     leader.start()
     cluster.cluster.until_ready()
     assert service_names(leader) == {"web", "next"}
-    until(lambda: not tasks_on(leader) & set(before), "its old tasks are over")
+    until(lambda: not tasks_on(leader) & set(before), "the old leader's tasks have stopped")
     assert kept.items() <= running_tasks(cluster).items()
 
 
@@ -131,7 +131,7 @@ def test_only_the_tasks_of_a_lost_worker_are_rescheduled(cluster: ClusterLab) ->
     assert tasks_except(before, worker).items() <= after.items()
     worker.start()
     cluster.cluster.until_ready()
-    until(lambda: not tasks_on(worker), "what ran there is over")
+    until(lambda: not tasks_on(worker), "the worker's old tasks have stopped")
     assert running_tasks(cluster) == after
 
 
@@ -147,7 +147,7 @@ def test_partitioned_worker_keeps_its_tasks_until_it_reconnects(cluster: Cluster
     assert tasks_on(worker) == mine
     cluster.heal()
     cluster.cluster.until_ready()
-    until(lambda: not tasks_on(worker), "the duplicates have ended")
+    until(lambda: not tasks_on(worker), "the duplicate tasks have stopped")
     assert running_tasks(cluster) == after
 
 
@@ -161,7 +161,7 @@ def test_frozen_leader_restarts_no_tasks_when_thawed(cluster: ClusterLab) -> Non
     wait_for_new_leader(cluster, leader)
     until_created(other_managers(cluster, leader)[0], "next")
     left = time.monotonic() + HEARTBEAT_GRACE * 1.5
-    until(lambda: time.monotonic() > left, "the frozen manager has been silent for longer than the grace")
+    until(lambda: time.monotonic() > left, "the manager has been frozen for longer than the grace period")
     assert running_tasks(cluster) == before
     leader.thaw()
     _, refusal = late.communicate(timeout=30)
@@ -171,7 +171,7 @@ def test_frozen_leader_restarts_no_tasks_when_thawed(cluster: ClusterLab) -> Non
     for manager in cluster.managers:
         found = service_names(manager)
         assert found - {"late"} == wanted - {"late"}
-        assert late.returncode or "late" in found, "what was acknowledged is lost"
+        assert late.returncode or "late" in found, "an acknowledged write was lost"
         assert not late.returncode or refusal.strip()
     assert running_tasks(cluster) == before
 
@@ -205,7 +205,7 @@ def test_a_full_disk_of_the_leader_loses_nothing(cluster: ClusterLab) -> None:
     done: set[str] = set()
     for number, manager in enumerate([*other_managers(cluster, leader), leader]):
         said = try_create_service(manager, f"full{number}")
-        assert not said or "is full" in said or "no quorum" in said or "may still commit" in said, said
+        assert not said or "no space left" in said or "waiting for a quorum" in said or "may still commit" in said, said
         done |= set() if said else {f"full{number}"}
     assert running_tasks(cluster) == before
     leader.unfill()
@@ -224,7 +224,7 @@ def test_freezing_all_managers_restarts_no_tasks(cluster: ClusterLab) -> None:
     for manager in cluster.managers:
         manager.freeze("manager")
     left = time.monotonic() + HEARTBEAT_GRACE * 1.3
-    until(lambda: time.monotonic() > left, "they have been silent for longer than the grace")
+    until(lambda: time.monotonic() > left, "the managers have been frozen for longer than the grace period")
     for manager in cluster.managers:
         manager.thaw()
     until_created(cluster.managers[0], "next")

@@ -31,7 +31,7 @@ def made(tmp_path: Path) -> Iterator[ClusterLab]:
         file.write_text(COMPOSE_FILE)
         formed.managers[0].docker("node", "update", "--availability", "drain", "manager1")
         formed.managers[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
-        formed.cluster.until(lambda: has_replica(formed), "there is a copy")
+        formed.cluster.until(lambda: has_replica(formed), "a replica exists")
         formed.cluster.until(lambda: any(map(written_lines, formed.workers)), "the task writes")
         yield formed
 
@@ -59,11 +59,13 @@ def test_primary_keeps_writing_while_no_manager_is_running(made: ClusterLab) -> 
     manager.kill()
     began, task = written_lines(home)[-1]
     made.cluster.until(
-        lambda: written_lines(home)[-1][0] > began + FAILOVER_AFTER + 10, "it goes on beyond its time", timeout=90
+        lambda: written_lines(home)[-1][0] > began + FAILOVER_AFTER + 10,
+        "the primary keeps writing past the failover timeout",
+        timeout=90,
     )
     manager.start()
     made.cluster.until_ready()
-    assert written_lines(home)[-1][1] == task, "no other task took its place"
+    assert written_lines(home)[-1][1] == task, "the task was not replaced"
 
 
 def test_partitioned_primary_is_fenced_before_replica_is_promoted(made: ClusterLab) -> None:
@@ -71,9 +73,9 @@ def test_partitioned_primary_is_fenced_before_replica_is_promoted(made: ClusterL
     new = next(host for host in made.workers if host is not old)
     made.cut(old.name, "all")
     old.kill_daemon()
-    made.cluster.until(lambda: written_lines(new), "the copy goes on", timeout=120)
+    made.cluster.until(lambda: written_lines(new), "the replica is promoted", timeout=120)
     last = written_lines(old)[-1]
     made.cluster.until(lambda: written_lines(new)[-1][1] != last[1], "there is a new writer")
     first = next(line for line in written_lines(new) if line[1] != last[1])
-    assert written_lines(old)[-1] == last, "the old one writes no more"
-    assert first[0] - last[0] > 1, "it was dead before"
+    assert written_lines(old)[-1] == last, "the old primary has stopped writing"
+    assert first[0] - last[0] > 1, "the old writer stopped before the new one started"

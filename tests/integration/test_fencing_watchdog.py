@@ -42,7 +42,7 @@ class FakeContainer:
         joins = "; ".join(f"echo $$ >{each}/cgroup.procs" for each in inside)
         self.process = subprocess.Popen(["sh", "-c", f"{joins}; {_SURVIVE_SIGTERM_SCRIPT}", str(self.said)])
         self._pid_file.write_text(str(self.process.pid))
-        until(lambda: self.said.exists() and len(self.group.pids()) > 2, "it runs with its child")
+        until(lambda: self.said.exists() and len(self.group.pids()) > 2, "the process and its child are running")
 
     def term(self, stop: float, end: float) -> FencingDeadline:
         freezer = str(self.group.thaw_command[0])
@@ -54,7 +54,7 @@ class FakeContainer:
         for pid in self.group.pids():
             os.kill(pid, signal.SIGKILL)
         self.process.wait()
-        until(self.group.remove, "its group is gone")
+        until(self.group.remove, "the cgroup is removed")
 
 
 @pytest.fixture
@@ -91,29 +91,29 @@ def start_watchdog(folder: Path, since: float, *terms: FencingDeadline) -> int:
     if not (folder / WAKE_FIFO).exists():
         os.mkfifo(folder / WAKE_FIFO)
     start_detached("worker.storage.fencing.guard", str(folder), folder / "log")
-    (pid,) = until(lambda: watchdog_pids(folder), "it runs")  # type: ignore[misc]
+    (pid,) = until(lambda: watchdog_pids(folder), "the watchdog is running")  # type: ignore[misc]
     return int(pid)
 
 
 def test_watchdog_signals_then_kills_a_frozen_container(tmp_path: Path, container: FakeContainer) -> None:
     container.group.freeze()
     start_watchdog(tmp_path, boot_time(), container.term(0.1, 3.0))
-    until(lambda: "heard" in container.said.read_text(), "it heard the signal, though it stood still")
+    until(lambda: "heard" in container.said.read_text(), "the frozen process received the signal")
     assert container.process.poll() is None
     container.group.freeze()
-    until(lambda: not container.group.pids(), "all its processes are dead")
-    assert (tmp_path / FENCED_MARKER).exists(), "the daemon can tell why"
-    until(lambda: not watchdog_pids(tmp_path), "the guard goes, as there is nothing more to end")
+    until(lambda: not container.group.pids(), "all processes in the cgroup are dead")
+    assert (tmp_path / FENCED_MARKER).exists(), "the marker records that the container was fenced"
+    until(lambda: not watchdog_pids(tmp_path), "the watchdog exits when no deadlines remain")
     assert (tmp_path / "log").read_text() == ""
 
 
 def test_watchdog_is_detached_small_and_rereads_deadlines_when_woken(tmp_path: Path, container: FakeContainer) -> None:
     pid = start_watchdog(tmp_path, boot_time(), container.term(FAR_DEADLINE, FAR_DEADLINE))
-    assert os.getsid(pid) == pid != os.getsid(0), "it outlives who started it"
+    assert os.getsid(pid) == pid != os.getsid(0), "the watchdog outlives its parent"
     assert Path(f"/proc/{pid}/oom_score_adj").read_text() == lowest_oom_score_adj()
     memory = next(line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if "RssAnon" in line)
-    assert int(memory.split()[1]) < 8000, f"kB, by {sys.version}"
+    assert int(memory.split()[1]) < 8000, f"kB, with Python {sys.version}"
     assert container.process.poll() is None
     write_lease_starts(tmp_path, [boot_time() - 2 * FAR_DEADLINE])
     (tmp_path / WAKE_FIFO).write_bytes(b"!")
-    until(lambda: not container.group.pids(), "it looks at once when it is woken")
+    until(lambda: not container.group.pids(), "the watchdog rereads the deadlines immediately when woken")

@@ -47,7 +47,9 @@ def repository(cluster: DaemonCluster, tmp_path: Path) -> Iterator[tuple[GitRepo
     with subprocess.Popen(cluster[0].inside(sys.executable, *command), stderr=subprocess.DEVNULL) as server:
         url = f"http://127.0.0.1:{port}/"
         try:
-            until(lambda: run(*cluster[0].inside("curl", "-sf", f"{url}HEAD"), check=False), "the server listens")
+            until(
+                lambda: run(*cluster[0].inside("curl", "-sf", f"{url}HEAD"), check=False), "the git server is listening"
+            )
             yield made, url
         finally:
             server.terminate()
@@ -78,7 +80,7 @@ def test_synced_services_get_registry_credentials_for_private_images(
     image = f"{place}/app:1"
     with docker_registry(leader, port, account=("me", TOKEN)):
         refused = leader.shoal("stack", "follow", "--account", place, "-p", "private", url)
-        assert "log in by `shoal login`" in refused.stderr
+        assert "run `shoal login` first" in refused.stderr
         leader.shoal("login", "-u", "me", "--password-stdin", place, stdin=TOKEN)
         leader.docker("load", "-i", str(busybox_archive()))
         leader.docker("tag", "busybox:latest", image)
@@ -87,8 +89,8 @@ def test_synced_services_get_registry_credentials_for_private_images(
         source.commit({"compose.yaml": f"services: {{app: {service}}}"})
         followed = leader.shoal("stack", "follow", "--account", place, "-p", "private", url)
         assert followed.returncode == 0, followed.stderr
-        until(lambda: is_running(leader, "private_app"), "its image could be had", every=0.1)
-        assert "@sha256:" in leader.docker("service", "inspect", "private_app"), "and its digest"
+        until(lambda: is_running(leader, "private_app"), "the private image was pulled", every=0.1)
+        assert "@sha256:" in leader.docker("service", "inspect", "private_app"), "the image is pinned by digest"
         assert leader.shoal("down", "-p", "private").returncode == 0
     assert not [file for one in cluster.daemons for file in files_containing(one.folder, TOKEN.encode())]
 
@@ -112,11 +114,11 @@ def test_each_commit_is_deployed_once_across_leader_changes(
     assert "localhost:1/web:2" in other.docker("service", "ls")
 
     source.commit({"deploy/compose.yaml": "services: {web: {build: .}}"})
-    until(lambda: has_sync_error(other), "the refusal is told", every=0.1)
-    assert "the cluster builds no images itself" in other.shoal("stack", "history", "shop").stderr
+    until(lambda: has_sync_error(other), "the sync error is reported", every=0.1)
+    assert "the cluster cannot build images" in other.shoal("stack", "history", "shop").stderr
     three = f"commit {source.commit({'deploy/compose.yaml': COMPOSE_TEMPLATE.format(tag=3)})[:12]}"
-    until(lambda: revision_notes(other) == [three, two, one], "what is mended is deployed", timeout=60, every=0.1)
+    until(lambda: revision_notes(other) == [three, two, one], "the fixed commit is deployed", timeout=60, every=0.1)
 
     assert other.shoal("stack", "follow", "--stop", "shop").returncode == 0
-    assert "Follows" not in other.shoal("stack", "history", "shop").stderr
+    assert "Following" not in other.shoal("stack", "history", "shop").stderr
     assert not [file for one in cluster.daemons for file in files_containing(one.folder, TOKEN.encode())]

@@ -85,7 +85,7 @@ async def test_project_is_read_from_the_latest_commit(repository: HttpRepository
         }
     }
     assert found.deployment.contents == {"configs.conf": b"one"}
-    assert await repository.look(tmp_path, known=found.commit) == FetchProjectResponse(commit=found.commit)
+    assert await repository.look(tmp_path, known_commit=found.commit) == FetchProjectResponse(commit=found.commit)
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ async def test_token_authenticates_to_the_repository(
     repository: HttpRepository, tmp_path: Path, key: bytes, authorization: str
 ) -> None:
     repository.authorization = authorization
-    with pytest.raises(InvalidArgument, match=r"asking http://.*could not read Username"):
+    with pytest.raises(InvalidArgument, match=r"failed to list the refs of http://.*could not read Username"):
         await repository.look(tmp_path)
     assert (await repository.look(tmp_path, key=key)).deployment
 
@@ -121,8 +121,8 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
     assert (found.deployment is not None, found.known_hosts) == (True, "the host\n")
     for number, key, hosts, sentence in (
         (2, b"another", found.known_hosts, "denied"),
-        (3, b"", found.known_hosts, "needs an SSH key"),
-        (4, b"the key", "another host", "shows another SSH key than at first"),
+        (3, b"", found.known_hosts, "requires an SSH key"),
+        (4, b"the key", "another host", "SSH host key of .* has changed"),
     ):
         with pytest.raises(InvalidArgument, match=sentence):
             await fetch_with_key(number, key, hosts)
@@ -131,9 +131,9 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("services:\n  a:\n    build: .", "c.yaml, line 3: services.a.build: the cluster builds no images"),
-        ("services:\n  a: {image: x, volumes: ['./site:/site']}", "./site is a folder beside the file"),
-        ("services:\n  a: {image: x, volumes: ['~root/x:/x']}", "~root/x is a folder beside the file"),
+        ("services:\n  a:\n    build: .", "c.yaml, line 3: services.a.build: the cluster cannot build images"),
+        ("services:\n  a: {image: x, volumes: ['./site:/site']}", "./site is relative to the compose file"),
+        ("services:\n  a: {image: x, volumes: ['~root/x:/x']}", "~root/x is relative to the compose file"),
         ("services:\n  a: {image: x, env_file: /etc/passwd}", "c.yaml, line 2: services.a: cannot read"),
         ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ./link}}", "cannot read ./link"),
         ("services: {a: {image: x, configs: [c]}}\nconfigs: {c: {file: ../../../../etc/passwd}}", "No such file"),
@@ -142,8 +142,11 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
             "services: {a: {image: x, secrets: [c]}}\nsecrets: {c: {environment: PATH}}",
             "the environment variable PATH is not set",
         ),
-        ("services: {a: {image: x, profiles: [p]}}", "c.yaml, line 1: services: each has a profile"),
-        ("services: [", "c.yaml, line 1: [ or { is not closed"),
+        (
+            "services: {a: {image: x, profiles: [p]}}",
+            "c.yaml, line 1: services: no service is enabled: all services have profiles",
+        ),
+        ("services: [", "c.yaml, line 1: unclosed [ or {"),
     ],
 )
 async def test_invalid_or_unsafe_projects_are_rejected(
@@ -166,5 +169,5 @@ async def test_files_in_other_encodings_are_read(repository: HttpRepository, tmp
 async def test_missing_branch_is_reported(repository: HttpRepository, tmp_path: Path) -> None:
     await asyncio.to_thread(repository.git, "branch", "-m", "other")
     await asyncio.to_thread(repository.git, "update-server-info")
-    with pytest.raises(InvalidArgument, match="has no 'main'"):
+    with pytest.raises(InvalidArgument, match="ref 'main' not found"):
         await repository.look(tmp_path)

@@ -50,7 +50,9 @@ async def test_least_recently_used_blobs_are_evicted_over_the_limit(tmp_path: Pa
         await images.components.garbage.trim()
         assert blobs_present(images, [*blobs, late]) == [False, False, True, False, True, True]
     async with open_store(tmp_path, 1) as images:
-        assert blobs_present(images, [*blobs, late]) == [False, False, True, False, False, False], "also after a start"
+        assert blobs_present(images, [*blobs, late]) == [False, False, True, False, False, False], (
+            "the limit also applies at startup"
+        )
 
 
 async def test_blobs_are_collected_if_cache_is_disabled_or_they_are_unmarked(tmp_path: Path) -> None:

@@ -173,7 +173,7 @@ async def test_overlayfs_stacks_up_to_the_layer_limit(store: LocalImages) -> Non
     await mounter.mount(layout.rootfs / "deep", names)
     assert set(names) == list_tree(layout.rootfs / "deep" / "merged")
     await mounter.unmount(layout.rootfs / "deep")
-    with pytest.raises(InvalidArgument, match="at most 499 can be stacked"):
+    with pytest.raises(InvalidArgument, match="exceeds the maximum of 499"):
         await mounter.mount(layout.rootfs / "deep", [*names, "init"])
     mounter.close()
 
@@ -245,11 +245,11 @@ async def test_image_resolves_by_name_id_and_id_prefix(store: LocalImages) -> No
     [
         ({"../out": b"x"}, "contains '..'"),
         ({"link": "/", "link/dev/shm/shoal-escape": b"x"}, None),
-        ({"link": "../../../../../../dev/shm", "link/shoal-escape": b"x"}, "leads nowhere"),
-        ({"file": b"", "file/below": b"x"}, "no folder"),
-        ({"x" * 300: b""}, "longer than 255"),
+        ({"link": "../../../../../../dev/shm", "link/shoal-escape": b"x"}, "is a dangling symbolic link"),
+        ({"file": b"", "file/below": b"x"}, "is not a directory"),
+        ({"x" * 300: b""}, "exceeds 255 bytes"),
         ({"/".join("d" * 401): None}, "nested more"),
-        ({".wh...": b""}, "invalid whiteout"),
+        ({".wh...": b""}, "malformed whiteout"),
     ],
 )
 async def test_malicious_layers_cannot_escape_the_root(
@@ -281,11 +281,11 @@ async def test_hard_links_cannot_escape_the_root(store: LocalImages) -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (b"", "holds no files"),
+        (b"", "contains no files"),
         (b"no archive", "truncated"),
-        (layer({"a": b"x"}), "neither a manifest.json nor an index.json"),
-        (layer({"manifest.json": b"{"}), "index is invalid"),
-        (layer({"manifest.json": b'[{"Config": "c", "Layers": []}]'}), "does not hold it"),
+        (layer({"a": b"x"}), "neither manifest.json nor index.json"),
+        (layer({"manifest.json": b"{"}), "invalid index or manifest"),
+        (layer({"manifest.json": b'[{"Config": "c", "Layers": []}]'}), "referenced file .* is missing"),
         (layer({"index.json": b'{"manifests": [{"mediaType": "text/x", "digest": "sha256:1", "size": 1}]}'}), None),
         (archive([BASE], ["Bad Name"]), "invalid reference format"),
     ],
@@ -303,7 +303,7 @@ async def test_layer_with_wrong_diff_id_is_rejected(store: LocalImages) -> None:
     config = {"rootfs": {"diff_ids": ["sha256:" + "0" * 64]}}
     manifest = [{"Config": "c", "Layers": ["l"]}]
     data = layer({"c": json.dumps(config).encode(), "l": BASE, "manifest.json": json.dumps(manifest).encode()})
-    with pytest.raises(InvalidArgument, match="a layer's content is sha256:"):
+    with pytest.raises(InvalidArgument, match="layer diff ID mismatch: got sha256:"):
         await load(store, data)
     assert store.components.layers.all() == []
 

@@ -133,7 +133,7 @@ def _run_and_kill(root: Path, seconds: float) -> None:
     assert process.stdout.readline() == b"up\n"
     try:
         process.wait(seconds)
-        raise AssertionError(f"the worker ended by itself with {process.returncode}")
+        raise AssertionError(f"the worker exited unexpectedly with code {process.returncode}")
     except subprocess.TimeoutExpired:
         process.send_signal(signal.SIGKILL)
         process.wait(10)

@@ -105,7 +105,7 @@ def test_platform_parameter_selects_images(shoald: Daemon, tmp_path: Path) -> No
 
     (tmp_path / "image.tar").write_bytes(archive([ROOT_TAR], ["made:1"]))
     upload = ("-T", str(tmp_path / "image.tar"), "-X", "POST")
-    assert "no image for the platform" in request_for_platforms("/images/load", *upload, s390x="")
+    assert "no image for the requested platform" in request_for_platforms("/images/load", *upload, s390x="")
     assert "made:1" in request_for_platforms("/images/load", *upload, s390x="", amd64="")
     assert "its platform (linux/amd64) does not match" in request_for_platforms("/images/made:1/get", s390x="")
     assert "its platform (linux/amd64) does not match" in request_for_platforms("/images/made:1/json", s390x="")
@@ -131,7 +131,7 @@ def test_empty_layers_are_preserved(shoald: Daemon, tmp_path: Path) -> None:
     assert shoald.docker("cp", "hollow:/etc/motd", str(tmp_path)) == ""
     assert (tmp_path / "motd").read_bytes() == b"hello"
     assert shoald.curl("/containers/hollow/archive?path=/", "-X", "PUT", "-w", "%{http_code}") == "200"
-    assert "the archive holds no files" in shoald.docker_result("load", "-i", "/dev/null").stderr
+    assert "invalid image archive: it contains no files" in shoald.docker_result("load", "-i", "/dev/null").stderr
     shoald.docker("rm", "hollow")
     shoald.docker("rmi", "hollow:1", "hollow:2", "hollow:3")
 
@@ -154,10 +154,10 @@ def test_interrupted_upload_leaves_nothing_behind(shoald: Daemon, path: str) -> 
         method = "PUT" if "archive" in path else "POST"
         client.sendall(f"{method} {path} HTTP/1.1\r\nHost: d\r\nContent-Length: 1000000\r\n\r\n".encode())
         client.sendall(ROOT_TAR[:600])
-        until(lambda: file_helper_processes(shoald), "a process works on the upload")
-    until(lambda: not file_helper_processes(shoald), "the process has ended")
-    until(lambda: not list((shoald.root / "images/tmp").iterdir()), "the upload is gone")
-    until(lambda: not list((shoald.root / "layers").glob("tmp-*")), "the half layer is gone")
+        until(lambda: file_helper_processes(shoald), "a helper process is handling the upload")
+    until(lambda: not file_helper_processes(shoald), "the helper process has exited")
+    until(lambda: not list((shoald.root / "images/tmp").iterdir()), "the partial upload is removed")
+    until(lambda: not list((shoald.root / "layers").glob("tmp-*")), "the partial layer is removed")
     assert shoald.docker("images", "-q") == before
     shoald.docker("rm", "half")
 
@@ -236,7 +236,7 @@ def test_prune_keeps_the_tags_that_containers_use(shoald: Daemon, tmp_path: Path
     shoald.docker("rm", named)
     nameless = shoald.docker("create", image).strip()
     shoald.docker(*prune)
-    assert image_tags(shoald, "-f", "label=used=x") == {"used:4"}, "one name stays"
+    assert image_tags(shoald, "-f", "label=used=x") == {"used:4"}, "one tag is kept"
     shoald.docker("rm", nameless)
     shoald.docker(*prune)
 
@@ -276,7 +276,7 @@ def test_events(shoald: Daemon, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("command", "sentence"),
     [
-        (("pull", "localhost:9/busybox"), "registry localhost:9 cannot be reached"),
+        (("pull", "localhost:9/busybox"), "registry localhost:9 is unreachable"),
         (("push", "localhost:9/busybox"), "An image does not exist locally with the tag: localhost:9/busybox"),
         (("push", "busybox:none"), "tag does not exist: busybox:none"),
         pytest.param(("rmi", "nothing"), "No such image: nothing:latest", marks=requires_docker_23),
@@ -295,8 +295,8 @@ def test_invalid_commands_fail_with_clear_errors(shoald: Daemon, command: tuple[
 def test_invalid_archives_are_rejected(shoald: Daemon, tmp_path: Path) -> None:
     for data, sentence in (
         (b"\0" * 100_000, "no files"),
-        (b"rubbish" * 100_000, "is no tar"),
-        (layer({"x": b"y"}), "neither a manifest.json nor an index.json"),
+        (b"rubbish" * 100_000, "invalid tar header"),
+        (layer({"x": b"y"}), "neither manifest.json nor index.json"),
     ):
         (tmp_path / "bad").write_bytes(data)
         with (tmp_path / "bad").open("rb") as file:

@@ -36,7 +36,7 @@ def running_service(lab: ClusterLab, name: str, count: int, *flags: str) -> Iter
         yield
     finally:
         lab.cluster.ask("service", "rm", name)
-        lab.cluster.until(lambda: not any(service_containers(host, name) for host in lab.hosts), f"{name} is gone")
+        lab.cluster.until(lambda: not any(service_containers(host, name) for host in lab.hosts), f"{name} is removed")
 
 
 def outside_address(lab: ClusterLab, host: Host, *, version: int = 4) -> str:
@@ -86,7 +86,9 @@ def test_task_on_another_node_sees_the_client_address(lab: ClusterLab) -> None:
                 assert query_from_outside(lab, kind, host.ip, 8080)[:2] == [*names, client], (kind, host.name)
         at_once = lab.outside(*PYTHON, _SAME_SOURCE_PORT_SCRIPT, "8080", *(host.ip for host in lab.hosts)).split()
         assert at_once[1::3] == [client] * 3
-        assert len({*at_once[2::3]}) == 3, "one port towards three nodes is three ports to the task"
+        assert len({*at_once[2::3]}) == 3, (
+            "connections from one source port through three nodes reach the task from three ports"
+        )
 
 
 _SCTP_HANDSHAKE_SCRIPT = """
@@ -114,7 +116,7 @@ def test_sctp_from_another_node(lab: ClusterLab) -> None:
         command = two.command(*in_container_netns(two, task, *speak, "server", ""))
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
             told: list[str] = []
-            lab.cluster.until(lambda: told.append(lab.outside(*speak, "client", one.ip)) or True, "the task answers")
+            lab.cluster.until(lambda: told.append(lab.outside(*speak, "client", one.ip)) or True, "the task responds")
             assert told[-1].split() == [one.ip, "3868", "9"]
             assert server.communicate()[0].split() == [outside_address(lab, one), "5000", "7"]
 
@@ -171,7 +173,7 @@ def test_local_policy_port_routes_only_to_local_tasks(lab: ClusterLab) -> None:
         assert (shown[0]["Policy"], 30000 <= port <= 32767, shown[1].get("Policy")) == ("local", True, None)
         with greeters([two], "web") as names:
             lab.cluster.until(
-                lambda: query_health_port(lab, two, port) == (200, 2), "the tasks' node says that it has two"
+                lambda: query_health_port(lab, two, port) == (200, 2), "the health port reports two local tasks"
             )
             found = {tuple(query_from_outside(lab, "tcp", two.ip, 8083)[:2]) for _ in range(6)}
             assert found == {(name, outside_address(lab, two)) for name in names}
@@ -179,16 +181,20 @@ def test_local_policy_port_routes_only_to_local_tasks(lab: ClusterLab) -> None:
                 assert query_health_port(lab, host, port) == (503, 0)
                 with pytest.raises(LabError, match="Connection refused"):
                     lab.outside(*greeter_client_command("tcp", host.ip, 8083))
-                assert query_from_outside(lab, "udp", host.ip, 8083)[0] in names, "the other port leads everywhere"
+                assert query_from_outside(lab, "udp", host.ip, 8083)[0] in names, (
+                    "the UDP port is routed from every node"
+                )
             lab.cluster.ask("service", "scale", "--detach", "web=0")
-            lab.cluster.until(lambda: query_health_port(lab, two, port) == (503, 0), "and that it has none")
+            lab.cluster.until(
+                lambda: query_health_port(lab, two, port) == (503, 0), "the health port reports no local tasks"
+            )
             for kind in ("tcp", "udp"):
                 with pytest.raises(LabError, match="Connection refused"):
                     lab.outside(*greeter_client_command(kind, two.ip, 8083))
     finally:
         lab.cluster.ask("service", "rm", "web")
-        lab.cluster.until(lambda: not service_containers(two, "web"), "the service is gone")
-    lab.cluster.until(lambda: is_connection_refused(lab, two, port), "nothing listens at the health port any more")
+        lab.cluster.until(lambda: not service_containers(two, "web"), "the service is removed")
+    lab.cluster.until(lambda: is_connection_refused(lab, two, port), "the health port is closed")
 
 
 def is_connection_refused(lab: ClusterLab, host: Host, port: int) -> bool:
@@ -205,8 +211,8 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=5) as cli
     print(client.getsockname()[1])
     client.sendall(b"hello" * 40_000)
     client.shutdown(socket.SHUT_WR)
-    said = client.makefile("rb").read()
-    greeting, _, rest = said.partition(b"\\n")
+    response = client.makefile("rb").read()
+    greeting, _, rest = response.partition(b"\\n")
     print(greeting.decode())
     assert rest.endswith(b"hello" * 40_000), len(rest)
     print(rest.removesuffix(b"hello" * 40_000).hex())
@@ -243,21 +249,25 @@ def test_proxy_protocol_passes_client_address_to_tasks(lab: ClusterLab) -> None:
                     packed = ip_address(client).packed + ip_address(asked).packed + struct.pack("!HH", own, 8085)
                     kind, length = (0x11, 12) if version == 4 else (0x21, 36)
                     assert told == b"\r\n\r\n\0\r\nQUIT\n" + struct.pack("!BBH", 0x21, kind, length) + packed
-                assert {query_proxy_header(lab, host, 8085)[1] for _ in range(3)} == names, "in turn"
+                assert {query_proxy_header(lab, host, 8085)[1] for _ in range(3)} == names, (
+                    "connections are balanced across all tasks"
+                )
             relay = relay_pids(one)
             one.kill_daemon()
-            assert query_proxy_header(lab, one, 8085)[1] in names, "the relay goes on without the daemon"
+            assert query_proxy_header(lab, one, 8085)[1] in names, "the relay keeps running without the daemon"
             one.start()
             lab.cluster.until_ready()
-            assert relay_pids(one) == relay, "and the new daemon takes it over"
+            assert relay_pids(one) == relay, "the new daemon adopts the relay"
             one.run("kill", "-9", *relay)
             lab.cluster.until(
-                lambda: relay_pids(one) and query_proxy_header(lab, one, 8085), "one that died is started anew"
+                lambda: relay_pids(one) and query_proxy_header(lab, one, 8085), "the killed relay is restarted"
             )
     finally:
         lab.cluster.ask("service", "rm", "web")
-        lab.cluster.until(lambda: not any(service_containers(host, "web") for host in lab.hosts), "the service is gone")
-    lab.cluster.until(lambda: not any(relay_pids(host) for host in lab.hosts), "the relays end with the last port")
+        lab.cluster.until(
+            lambda: not any(service_containers(host, "web") for host in lab.hosts), "the service is removed"
+        )
+    lab.cluster.until(lambda: not any(relay_pids(host) for host in lab.hosts), "the relays exit with the last port")
 
 
 def relay_pids(host: Host) -> list[str]:
@@ -301,11 +311,11 @@ def test_every_node_serves_web_routes(lab: ClusterLab) -> None:
                 )
                 lab.cluster.until(
                     lambda curl=curl: {*lab.outside(*curl).split()} == tasks,  # type: ignore[misc]
-                    f"{host.name} leads to both tasks by {address}",
+                    f"{host.name} routes to both tasks on {address}",
                 )
     finally:
         lab.cluster.ask("service", "rm", "shop")
-        lab.cluster.until(lambda: not any(service_containers(host, "shop") for host in lab.hosts), "shop is gone")
+        lab.cluster.until(lambda: not any(service_containers(host, "shop") for host in lab.hosts), "shop is removed")
 
 
 def test_spoofed_source_addresses_do_not_reach_other_nodes(lab: ClusterLab) -> None:

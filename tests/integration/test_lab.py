@@ -86,8 +86,8 @@ def test_leak_check_finds_links_and_mounts_only_inside_the_rack(lab: Lab) -> Non
     here, inside = (
         sorted({line.split()[0] for line in run(*at).splitlines()}) for at in (words, lab.rack.command(*words))
     )
-    assert here == ["folder"]
-    assert inside == ["folder", "link", "mount"]
+    assert here == ["directory"]
+    assert inside == ["directory", "link", "mount"]
 
 
 def test_hosts_reach_each_other_and_the_outside(lab: Lab) -> None:
@@ -195,7 +195,7 @@ def test_power_cut(lab: Lab) -> None:
     assert len(pids) >= 7  # an init, two daemons, two containers with their monitors
     host.kill()
     assert host.state() == "off"
-    until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), "the kernel has let go of its processes")
+    until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), "the kernel has reaped the host's processes")
     assert "worker1" not in lab.outside("ip", "-br", "link")
     host.start()
     assert host.docker("ps", "-q") == ""
@@ -220,7 +220,7 @@ def test_killing_daemons_leaves_host_and_containers_running(lab: Lab) -> None:
     host.docker("run", "-d", "--name", "kept", "busybox", *_SLEEP)
     first = host.manager
     host.kill_daemon("manager")
-    until(lambda: host.manager not in (None, first), "another manager runs")
+    until(lambda: host.manager not in (None, first), "the manager is restarted")
     host.kill_daemon()
     assert host.state() == "on"
     host.start()
@@ -247,7 +247,7 @@ def test_freeze(lab: Lab) -> None:
     assert host.manager
     assert host.manager.is_stopped()
     host.thaw()
-    until(lambda: host.docker("node", "ls"), "the manager answers")
+    until(lambda: host.docker("node", "ls"), "the manager responds")
 
 
 def test_a_frozen_host_can_be_killed(lab: Lab) -> None:
@@ -268,9 +268,9 @@ def test_full_disk(lab: Lab) -> None:
 
 
 def test_unknown_host_unknown_lab_and_duplicate_lab_are_errors(lab: Lab, tmp_path: Path) -> None:
-    with pytest.raises(LabError, match="no host 'worker9'"):
+    with pytest.raises(LabError, match="unknown host 'worker9'"):
         lab.cut("worker9")
-    with pytest.raises(LabError, match="there is no lab in"):
+    with pytest.raises(LabError, match="no lab found in"):
         Lab.open(Folder.named("other", tmp_path))
     with pytest.raises(LabError, match="already"):
         Lab.up(lab.folder, lab.blueprint)
@@ -290,7 +290,7 @@ def test_lab_without_process_records_is_torn_down(tmp_path: Path) -> None:
     finally:
         made.down()
     assert client.wait(10) != 0
-    until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), "all processes are gone")
+    until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), "all processes have exited")
     assert not list(Path("/sys/fs/cgroup").glob(f"*/{folder.group}"))
 
 

@@ -49,4 +49,4 @@ def test_auto_layer_format_falls_back_to_files_on_tmpfs() -> None:
             other.start(wait=False)
             assert other.process is not None
             assert other.process.wait(30) == 1
-            assert "start with --layer-format files, or auto" in other.tail()
+            assert "use --layer-format files or auto" in other.tail()

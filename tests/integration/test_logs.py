@@ -124,7 +124,7 @@ async def test_rotated_files_are_compressed_and_still_readable(shop: RuntimeHarn
         assert await shop.lines("c", follow=True) == numbered_lines(1, 120)
     rotated = [shop.bundle("c") / f"log.{number}" for number in (1, 2, 3)]
     await asyncio.to_thread(
-        until, lambda: all(file.read_bytes()[:2] == b"\x1f\x8b" for file in rotated), "all are compressed"
+        until, lambda: all(file.read_bytes()[:2] == b"\x1f\x8b" for file in rotated), "all rotated files are compressed"
     )
     kept = await shop.lines("c")
     assert kept == numbered_lines(121 - len(kept), 120)

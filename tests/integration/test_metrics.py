@@ -86,7 +86,7 @@ def test_managers_and_workers_export_metrics(tmp_path: Path) -> None:
         assert not [name for name, *_ in own if name.startswith("shoal_raft") or name == "shoal_worker_manager_up"]
         address = made.address(leader)
         assert parse_samples(scrape_over_tls(address, other, tmp_path).stdout)["shoal_leader",] == 1
-        assert "only managers may do this" in scrape_over_tls(address, worker, tmp_path).stdout
+        assert "this operation requires the manager role" in scrape_over_tls(address, worker, tmp_path).stdout
         other.kill()
         until(lambda: scrape(leader).get(("shoal_raft_has_leader",)) == 0, "metrics without a quorum")
         services.close()
@@ -105,7 +105,7 @@ def test_metrics_over_tcp_require_a_client_certificate(tmp_path: Path) -> None:
         refused = subprocess.run(asking, capture_output=True, text=True, check=False)
         assert (refused.returncode != 0, refused.stdout) == (True, "")
         known = [*asking, "--cert", str(certificate), "--key", str(key)]
-        until(lambda: made.docker("node", "ls", "-q").strip(), "the manager answers")
+        until(lambda: made.docker("node", "ls", "-q").strip(), "the manager responds")
         found = parse_samples(subprocess.run(known, capture_output=True, text=True, check=True).stdout)
         assert found["shoal_leader",] == 1
         certificate, key = authority.issue("prometheus", use="client", unit="shoal-metrics")
@@ -116,7 +116,7 @@ def test_metrics_over_tcp_require_a_client_certificate(tmp_path: Path) -> None:
                 f"https://127.0.0.1:2376/{path}"
             )
             answer = subprocess.run([*scraping, "--path-as-is"], capture_output=True, text=True, check=True).stdout
-            assert "this client's certificate (OU=shoal-metrics) is for GET /metrics only" in answer, path
+            assert "client certificate with OU=shoal-metrics only allows GET /metrics" in answer, path
         lines = [json.loads(line) for line in made.log.read_text().splitlines() if line.startswith("{")]
         node = made.docker("info", "-f", "{{.Swarm.NodeID}}").strip()
         assert {line["component"] for line in lines if line.get("node") == node} == {"shoald", "manager"}

@@ -44,7 +44,7 @@ def mixed_lab(request: pytest.FixtureRequest) -> Iterator[VersionedLab]:
         for host in old_hosts:
             host.assert_runs_release()
         for host in lab.hosts:
-            assert "makes no sense" not in host.log.read_text()  # logged for a message that cannot be decoded
+            assert "invalid message" not in host.log.read_text()  # logged for a message that cannot be decoded
 
 
 @pytest.fixture

@@ -33,7 +33,7 @@ async def test_published_port_is_reachable_from_outside_host_and_containers() ->
         gateway = web.endpoints["bridge"].gateway
         async with greeter(web.path, "web"):
             outside = await call_greeter(here.host.outside, here.host.address, 8080)
-            assert outside == ("web", here.host.outside_address), "the client's address is kept"
+            assert outside == ("web", here.host.outside_address), "the client address is preserved"
             for path in (here.host.inside, neighbour.path, stranger.path, web.path):
                 assert (await call_greeter(path, here.host.address, 8080))[0] == "web"
             assert (await call_greeter(here.host.inside, "127.0.0.1", 8080))[0] == "web"
@@ -190,7 +190,7 @@ async def test_ephemeral_ports_and_conflicts() -> None:
         with listening, pytest.raises(ShoalError, match="port is already allocated"):
             await here.open("three", ports=[tcp(80, 7777)])
         assert len(here.networks.inspect("bridge").containers) == 1
-        with pytest.raises(InvalidArgument, match="does not have that address"):
+        with pytest.raises(InvalidArgument, match="the address is not assigned to this host"):
             await here.open("four", ports=[tcp(80, 80, "192.0.2.1")])
         with pytest.raises(Unsupported, match="icmp"):
             await here.open("five", ports=[PortMapping(protocol="icmp", container_port=1)])
@@ -261,7 +261,7 @@ async def test_full_bridge_rejects_new_containers() -> None:
             f"link add a{n} master {bridge} type veth peer b{n}\nlink set b{n} master {bridge}\n" for n in range(511)
         ]
         run(*inside, "-batch", "-", stdin="".join(ends))
-        with pytest.raises(Conflict, match="no place left on this node"):
+        with pytest.raises(Conflict, match="kernel limit of 1,023 bridge ports on this node"):
             await here.open("two")
         run(*inside, "link", "del", "a0")
         await here.open("two")

@@ -160,7 +160,9 @@ async def test_names_track_rename_connect_and_disconnect() -> None:
         assert joined
         expected = (NOERROR, [address(joined, "net")])
         assert await dns_lookup(one.path, "late") == await dns_lookup(one.path, "two") == expected
-        assert await dns_lookup(two.path, "one") == (NOERROR, [address(one, "net")]), "it got a resolver, too"
+        assert await dns_lookup(two.path, "one") == (NOERROR, [address(one, "net")]), (
+            "the connected container also gets a resolver"
+        )
         assert "nameserver 127.0.0.11" in two.resolv_conf.read_text()
         here.networks.rename(two.container_id, "deux")
         await wait_for_dns_result(one.path, "deux", expected)
@@ -181,7 +183,7 @@ async def test_unknown_names_are_forwarded_upstream() -> None:
             assert await dns_lookup(one.path, "example.test") == (NOERROR, ["192.0.2.1"])
             assert (await dns_lookup(one.path, "nowhere.test"))[0] == NXDOMAIN
             cut = await query_udp(one.path, build_query("big.test"))
-            assert cut[2] & 2, "marked as cut, so that clients ask by TCP"
+            assert cut[2] & 2, "the TC flag is set, so that clients retry over TCP"
             whole = (await query_tcp(one.path, build_query("big.test")))[0]
             assert len(parse_response(whole)[1]) == 100
 

@@ -32,7 +32,7 @@ def container(shoald: Daemon, name: str, *options: str, command: tuple[str, ...]
     shoald.docker("run", "-d", "--name", name, "--hostname", name, *options, "busybox", *command)
     try:
         if command == WEB:
-            until(lambda: is_listening(shoald, name), f"{name} listens")
+            until(lambda: is_listening(shoald, name), f"{name} is listening")
         yield
     finally:
         shoald.discard(name)
@@ -63,7 +63,10 @@ def test_containers_are_reachable_by_name_address_and_published_port(shoald: Dae
         network(shoald, "net", "--ipv6", "--subnet", "10.77.0.0/24", "--subnet", "fd77::/64", "--label", "a=b"),
         container(shoald, "web", *options),
     ):
-        until(lambda: run(*shoald.inside("curl", "-s", "http://127.0.0.1:8080/"), check=False), "it serves")
+        until(
+            lambda: run(*shoald.inside("curl", "-s", "http://127.0.0.1:8080/"), check=False),
+            "the published port responds",
+        )
         for url in ("http://web/", "http://www/", "http://10.77.0.9/", "http://[fd77::9]/"):
             assert fetch(shoald, "--network", "net", url=url) == "web", url
         outside = ["nsenter", f"--net=/run/netns/{shoald.outside}", "curl", "-s", f"http://{shoald.address}:8080/"]
@@ -80,7 +83,7 @@ def test_containers_are_reachable_by_name_address_and_published_port(shoald: Dae
 def test_ipv6_subnet_overrides_enable_ipv6_false_only_before_api_1_46(shoald: Daemon) -> None:
     body = {"Name": "six", "EnableIPv6": False, "IPAM": {"Config": [{"Subnet": "fd77::/64"}]}}
     status, error = request(shoald, "POST", "/v1.46/networks/create", body)
-    assert (status, "IPv6 is not enabled" in error["message"]) == (400, True)
+    assert (status, "requires IPv6, which is not enabled" in error["message"]) == (400, True)
     # clients of this version always send false
     assert request(shoald, "POST", "/v1.45/networks/create", body)[0] == 201
     assert inspect(shoald, "six")["EnableIPv6"]
@@ -209,7 +212,7 @@ def published_port(shoald: Daemon, name: str) -> str:
     """Return the host port for 80/tcp, after waiting for this container to respond on it."""
     port = shoald.docker("port", name, "80/tcp").split()[0].rpartition(":")[2]
     page = shoald.inside("curl", "-s", f"http://127.0.0.1:{port}/")
-    until(lambda: run(*page, check=False).strip() == name, f"{name} answers at {port}")
+    until(lambda: run(*page, check=False).strip() == name, f"{name} responds on port {port}")
     return port
 
 
@@ -271,12 +274,12 @@ def test_macvlan_containers_join_the_host_lan(shoald: Daemon) -> None:
         container(shoald, "web", "--network", "lan", "--ip", f"{subnet}.77", "-p", "80"),
     ):
         outside = ("nsenter", f"--net=/run/netns/{shoald.outside}", "curl", "-s", f"http://{subnet}.77/")
-        until(lambda: run(*outside, check=False).strip() == "web", "the network outside reaches it")
+        until(lambda: run(*outside, check=False).strip() == "web", "the container is reachable from the LAN")
         shoald.kill()
         shoald.start()
         assert fetch(shoald, "--network", "lan") == "web"
         assert shoald.docker("port", "web") == ""
-        until(lambda: shoald.shoal("network", "doctor").returncode == 0, "the doctor finds it as it should be")
+        until(lambda: shoald.shoal("network", "doctor").returncode == 0, "the doctor finds no differences")
         shoald.docker("network", "disconnect", "lan", "web")
         assert shoald.docker("exec", "web", "ls", "/sys/class/net").split() == ["lo"]
         shoald.docker("network", "connect", "lan", "web")
@@ -286,7 +289,7 @@ def test_macvlan_containers_join_the_host_lan(shoald: Daemon) -> None:
             shoald.docker("restart", "-t", "0", "web")
         assert fetch(shoald, "--network", "lan") == "web"
     refused = shoald.docker_result("network", "create", "-d", "macvlan", "--opt", "parent=eth9", "other")
-    assert "there is no interface 'eth9' on this host" in refused.stderr
+    assert "interface 'eth9' does not exist on this host" in refused.stderr
 
 
 def test_link_on_user_network_is_an_alias_for_the_linking_container(shoald: Daemon) -> None:
@@ -303,7 +306,7 @@ def test_link_on_user_network_is_an_alias_for_the_linking_container(shoald: Daem
             "db:database"
         ]
         ask = ("exec", "web", "nslookup", "-type=a", "database", "127.0.0.11")
-        until(lambda: address.partition("/")[0] in shoald.docker_result(*ask).stdout, "the alias answers")
+        until(lambda: address.partition("/")[0] in shoald.docker_result(*ask).stdout, "the alias resolves")
         assert shoald.docker_result("exec", "db", "nslookup", "database", "127.0.0.11").returncode != 0
 
 

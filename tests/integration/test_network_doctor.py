@@ -86,35 +86,35 @@ HOST_BREAKAGES = {
     "gateway": ("ip", ["addr", "del", "10.50.0.1/24", "dev", "{bridge}"], "address 10.50.0.1/24 of bridge {bridge} is missing"),
     "gateway-local": ("ip", ["addr", "flush", "dev", "{local}"], "of bridge {local} is missing"),
     "tunnel-gone": ("ip", ["link", "del", "{tunnel}"], "tunnel {tunnel} is missing"),
-    "tunnel-mtu": ("ip", ["link", "set", "{tunnel}", "mtu", "1400"], "tunnel {tunnel} is number 77"),
+    "tunnel-mtu": ("ip", ["link", "set", "{tunnel}", "mtu", "1400"], "tunnel {tunnel} is VNI 77"),
     "tunnel-off": ("ip", ["link", "set", "{tunnel}", "nomaster"], "on bridge none instead of"),
-    "neighbour": ("ip", ["neigh", "del", "10.50.0.5", "dev", "{tunnel}"], "neighbour entry of 10.50.0.5 in {tunnel} is missing"),
-    "stale-neighbour": (
+    "neighbor": ("ip", ["neigh", "del", "10.50.0.5", "dev", "{tunnel}"], "neighbor entry of 10.50.0.5 in {tunnel} is missing"),
+    "stale-neighbor": (
         "ip", ["neigh", "add", "10.50.0.9", "lladdr", "02:42:0a:32:00:09", "dev", "{tunnel}", "nud", "permanent"],
-        "neighbour entry of 10.50.0.9 in {tunnel} should not be there",
+        "neighbor entry of 10.50.0.9 in {tunnel} should not exist",
     ),
     "port-down": ("ip", ["link", "set", "{port}", "down"], "port {port} is down"),
     "port-gone": ("ip", ["link", "del", "{port}"], "port {port} is missing"),
     "port-off": ("ip", ["link", "set", "{port}", "nomaster"], "port {port} is up, on bridge 0 instead of"),
     "stray": (
-        "ip", ["link", "add", "br-stray", "type", "bridge"], "bridge br-stray should not be there",
+        "ip", ["link", "add", "br-stray", "type", "bridge"], "bridge br-stray should not exist",
     ),
     "rule": ("nft", ["flush chain inet {table} forward"], "of chain forward in table {table} is missing"),
     "port": ("nft", ["flush map inet {table} any4"], "element tcp . 8080 of map any4 in table {table} is missing"),
     "table": ("nft", ["delete table inet {table}"], "table {table} is missing"),
     "service-port": ("nft", ["flush map inet {table}_svc ports"], "element tcp . 9090 of map ports in table {table}_svc is missing"),
-    "stale-chain": ("nft", ["add chain inet {table}_svc p_tcp_1"], "chain p_tcp_1 of table {table}_svc should not be there"),
+    "stale-chain": ("nft", ["add chain inet {table}_svc p_tcp_1"], "chain p_tcp_1 of table {table}_svc should not exist"),
 }  # fmt: skip
 CONTAINER_BREAKAGES = {
     "vip": (
         "nft", ["flush chain inet shoal_vip v_10_50_0_200"],
         "line 1 of chain v_10_50_0_200 in table shoal_vip of container guest is missing",
     ),
-    "dns": ("nft", ["delete table ip shoal_dns"], "the address of guest as container guest is told it is missing"),
+    "dns": ("nft", ["delete table ip shoal_dns"], "DNS record for guest in container guest is missing"),
     "vip-table": ("nft", ["delete table inet shoal_vip"], "table shoal_vip of container guest is missing"),
     "interface-down": ("ip", ["link", "set", "eth0", "down"], "interface eth0 of container guest is down"),
     "address": ("ip", ["addr", "flush", "dev", "eth0"], "address 10.50.0.100/24 of container guest is missing"),
-    "route": ("ip", ["route", "del", "default"], "default route by"),
+    "route": ("ip", ["route", "del", "default"], "default route via"),
     "mtu": ("ip", ["link", "set", "eth0", "mtu", "1300"], "interface eth0 of container guest is up, with MAC address"),
 }  # fmt: skip
 

@@ -53,7 +53,7 @@ async def test_restart_cleans_up_after_random_kills() -> None:
             assert here.rules() == before, f"seed {seed}"
             assert not _mounts(str(here.settings.state)), f"seed {seed}"
             one = await here.open("one", ports=[tcp(80, 8000)])
-            assert address(one) == "172.16.0.2", f"no address is lost (seed {seed})"
+            assert address(one) == "172.16.0.2", f"no address is leaked (seed {seed})"
             await here.networks.close(one.container_id)
             until(lambda: not here.leftovers(), f"nothing is left (seed {seed})")
 

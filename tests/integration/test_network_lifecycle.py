@@ -28,7 +28,7 @@ async def test_nothing_is_left_behind() -> None:
             await here.networks.close(box.container_id)
             await here.networks.close(box.container_id)
         await here.networks.remove("six")
-        until(lambda: not here.leftovers(), "everything is gone")
+        until(lambda: not here.leftovers(), "all resources are removed")
         assert here.rules() == before
 
 
@@ -52,7 +52,7 @@ async def test_a_failed_open_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> 
             until(lambda: not here.leftovers(), f"nothing is left after {name} failed")
         assert here.rules() == before
         one = await here.open("one", ports=[tcp(80, 8080)])
-        assert address(one).endswith(".2"), "the address was given back"
+        assert address(one).endswith(".2"), "the address was released"
 
 
 async def test_a_cancelled_open_leaves_nothing() -> None:
@@ -109,7 +109,7 @@ async def test_partially_created_sandboxes_are_removed_on_start() -> None:
         here.networks = type(here.networks)(here.settings, here.events, here.plane)
         await here.start([one.container_id])
         assert here.networks.sandbox(one.container_id) is None
-        until(lambda: not here.leftovers(), "all of it is gone")
+        until(lambda: not here.leftovers(), "all leftovers are removed")
         assert address(await here.open("two", ports=[tcp(80, 8080)])) == address(one)
 
 
@@ -130,7 +130,7 @@ async def test_gateway_priority_and_interface_names() -> None:
         for name in ("a", "b", "c"):
             await here.networks.create(NetworkSpec(name=name))
         one = await here.open("one", "b", "a")
-        assert _gateway(one.path) == one.endpoints["a"].gateway, "the first by name"
+        assert _gateway(one.path) == one.endpoints["a"].gateway, "the first network by name provides the gateway"
         assert _interface(one.path, address(one, "a")) == "eth0"
         wish = Attachment(
             network="c",
@@ -178,7 +178,7 @@ async def test_endpoint_options() -> None:
         with pytest.raises(InvalidArgument, match="does not belong"):
             await here.open("two", static_attachment("net", "10.51.0.1"))
         assert await here.open("two", static_attachment("net", driver_opts={"x": "y"})), (
-            "options that no driver knows change nothing"
+            "unknown driver options are ignored"
         )
         with pytest.raises(InvalidArgument, match="user defined networks only"):
             await here.open("two", static_attachment("bridge", "172.16.0.9"))
@@ -208,7 +208,7 @@ async def test_invalid_network_operations_are_rejected() -> None:
             await create(NetworkSpec(name="over", driver="overlay"))
         with pytest.raises(Unsupported, match="not supported"):
             await create(NetworkSpec(name="odd", options={"com.example": "1"}))
-        with pytest.raises(Conflict, match="exists already"):
+        with pytest.raises(Conflict, match="interface .* already exists"):
             await create(NetworkSpec(name="eth", options={"com.docker.network.bridge.name": "eth0"}))
         assert {n.name for n in here.networks.list()} == {"bridge", "host", "none", "net"}
         assert "eth0" in in_namespace(here.host.inside, "ip", "-br", "link")

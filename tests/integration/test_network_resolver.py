@@ -55,9 +55,9 @@ async def test_names_resolve_while_daemon_is_down_and_after_restart() -> None:
             assert await call_greeter(one.path, VIP) == ("two", "10.0.9.5")
         assert await dns_lookup(two.path, "new") in ((NOERROR, ["10.0.9.3"]), (NOERROR, ["10.0.9.6"]))
         await here.restart_after_end(running)
-        assert resolver_pids(here) == [process], "the next daemon takes it over"
+        assert resolver_pids(here) == [process], "the new daemon adopts the resolver"
         assert await dns_lookup(one.path, "web") == (NOERROR, [VIP]), (
-            "what it knew stays until the control plane was heard"
+            "existing records are kept until the control plane sends an update"
         )
         await here.networks.set_endpoints([make_service_endpoint("10.0.9.6", name="shop")])
         assert await dns_lookup(one.path, "shop") == (NOERROR, [VIP])
@@ -131,7 +131,7 @@ async def test_sandbox_that_exited_while_daemon_was_down_is_released() -> None:
         assert (await dns_lookup(one.path, "two.net"))[0] != NOERROR
         [process] = resolver_pids(here)
         namespaces = {os.readlink(f) for f in Path(f"/proc/{process}/fd").iterdir() if "net:" in os.readlink(f)}
-        assert len(namespaces) <= 2, "its own and the one that is left"
+        assert len(namespaces) <= 2, "the resolver's own namespace and that of the remaining sandbox"
 
 
 async def test_srv_ptr_and_nxdomain_responses() -> None:
@@ -147,7 +147,9 @@ async def test_srv_ptr_and_nxdomain_responses() -> None:
         assert answer[6:8] == b"\0\2"
         for name, ip in (("web.1.t1.mesh", "10.0.9.6"), ("web.2.t2.mesh", "10.0.9.7")):
             assert wire.srv_record(80, name)[1] in answer
-            assert wire.encode_name(name) + b"\0\1\0\1\0\0\0\2\0\4" + socket.inet_aton(ip) in answer, "with its address"
+            assert wire.encode_name(name) + b"\0\1\0\1\0\0\0\2\0\4" + socket.inet_aton(ip) in answer, (
+                "the response includes the target's address"
+            )
         reverse = {"5": "one.mesh", "6": "web.1.t1.mesh", "2": "web.mesh"}
         for last, name in reverse.items():
             assert await dns_lookup(one.path, f"{last}.9.0.10.in-addr.arpa", PTR) == (NOERROR, [name])

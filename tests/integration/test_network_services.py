@@ -232,14 +232,14 @@ async def test_overlay_is_removed_only_when_unused_and_frees_its_subnet() -> Non
         async with greeter(here.host.outside, "out"):
             assert await call_greeter(one.path, here.host.outside_address) == ("out", here.host.address)
         await here.networks.remove_unused(list)
-        assert here.networks.inspect("mesh").id == "idmesh", "it is in use"
+        assert here.networks.inspect("mesh").id == "idmesh", "a network in use is kept"
         other = make_overlay("other", "10.0.9.0/25")
-        with pytest.raises(Conflict, match="network mesh is removed, but its containers have not ended yet"):
+        with pytest.raises(Conflict, match="network mesh is being removed but still has running containers"):
             await here.networks.ensure_network(other)
         waiting = asyncio.create_task(here.networks.ensure_network(other, wait=True))
         await here.networks.close(one.container_id)
         await here.networks.remove_unused(lambda: ["idmesh"])
-        assert here.networks.inspect("mesh").id == "idmesh", "it is needed"
+        assert here.networks.inspect("mesh").id == "idmesh", "a needed network is kept"
         assert not waiting.done()
         await here.networks.remove_unused(list)
         await waiting
@@ -283,7 +283,7 @@ async def test_detach_is_retried_until_a_manager_is_available(monkeypatch: pytes
         one = await here.open("one", "mesh")
 
         async def fail_unavailable(*_: str) -> None:
-            raise Unavailable("no manager leads")
+            raise Unavailable("no leader")
 
         with monkeypatch.context() as patched:
             patched.setattr(here.plane, "detach", fail_unavailable)

@@ -66,12 +66,14 @@ async def test_entries_track_peers_and_survive_a_restart() -> None:
         )
         assert tunnel_entries(here, network) == both
         await here.restart([sandbox.container_id])
-        assert tunnel_entries(here, network) == both, "what was programmed stays until the control plane was heard"
+        assert tunnel_entries(here, network) == both, (
+            "existing entries are kept until the control plane sends an update"
+        )
         await here.networks.set_peers(moved[1:])
         assert tunnel_entries(here, network) == expected_entries("10.50.0.6", MAC_6, "192.0.2.1") | {f"fd50::6 {MAC_6}"}
         in_namespace(here.host.inside, "ip", "link", "delete", f"vx-{network.id[:12]}")
         await here.networks.set_peers(moved)
-        assert tunnel_entries(here, network) == both, "a tunnel that somebody removed is whole with the next peer"
+        assert tunnel_entries(here, network) == both, "a deleted tunnel is recreated on the next peer update"
         await here.networks.set_peers([])
         assert tunnel_entries(here, network) == set()
         await here.networks.close(sandbox.container_id)
@@ -94,7 +96,7 @@ async def test_ipv6_underlay_and_node_address_change() -> None:
         here.plane.place = LocalNodeInfo("me", here.host.address)
         await here.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
         assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1"), (
-            "the node has another address"
+            "the tunnel follows the node's new address"
         )
         await here.networks.close(sandbox.container_id)
 
@@ -121,7 +123,7 @@ async def test_vni_conflict_does_not_affect_other_networks() -> None:
             here.host.inside,
             *["ip", "link", "add", "other", "type", "vxlan", "id", "77", "dstport", "4790", "dev", "eth0"],
         )
-        with pytest.raises(Conflict, match="another VXLAN device of this host has number 77"):
+        with pytest.raises(Conflict, match=r"VNI 77 on port \d+ is in use by another VXLAN device on this host"):
             await here.networks.set_peers(
                 [make_peer(taken, "192.0.2.1", "10.50.0.5"), make_peer(free, "192.0.2.1", "10.51.0.5")]
             )
@@ -168,7 +170,7 @@ async def test_encrypted_network_sends_only_through_wireguard() -> None:
         in_namespace(here.host.inside, "wg", "set", device, "peer", key, "remove")
         (missing,) = await here.networks.doctor.run_checks(repair=True)
         assert (missing.text, missing.repaired) == (
-            f"peer {key} of {device} is missing: it should be allowed {keys.tunnel_address(key)}",
+            f"peer {key} of {device} is missing: it should be set to allowed IPs {keys.tunnel_address(key)}",
             True,
         )
         assert in_namespace(here.host.inside, "wg", "show", device, "peers").split() == [key]
@@ -192,7 +194,7 @@ async def test_sandbox_is_rejected_if_wireguard_is_unavailable(monkeypatch: pyte
         here.plane.networks["app"] = make_overlay(encrypted="")
         here.plane.place = LocalNodeInfo("me", here.host.address)
         await here.networks.set_peers([])
-        with pytest.raises(Unsupported, match="cannot be on encrypted networks"):
+        with pytest.raises(Unsupported, match="encrypted networks are unavailable on this node"):
             await here.open("c", static_attachment("app"))
         await here.networks.remove_unused(set)
         assert here.leftovers() == []

@@ -88,19 +88,19 @@ def vip_table() -> str:
 
 
 RULESETS: dict[str, Callable[[], str]] = {
-    "the host's": host_table,
-    "what containers may send": antispoofing_table,
+    "host firewall": host_table,
+    "anti-spoofing": antispoofing_table,
     "service ports": service_port_table,
-    "service addresses": vip_table,
-    "the way back to clients": lambda: return_path._table_script("lo"),
-    "names": lambda: dns_sockets.redirect_script(1000, 2000),
+    "service VIPs": vip_table,
+    "ingress return path": lambda: return_path._table_script("lo"),
+    "DNS redirect": lambda: dns_sockets.redirect_script(1000, 2000),
     "encrypted networks": lambda: leak_guard.table_script(
         TABLE_NAME, "wg0", [(4097, 4789), (4098, 4789), (5000, 4790)]
     ),
 }
 
 
-@pytest.mark.skipif(not OTHER_NFT_DIR.exists(), reason="packaging/nft has fetched no second version of nft")
+@pytest.mark.skipif(not OTHER_NFT_DIR.exists(), reason="packaging/nft has not fetched a second version of nft")
 @pytest.mark.parametrize("which", RULESETS)
 def test_two_nft_versions_produce_identical_rules(which: str) -> None:
     text = RULESETS[which]()

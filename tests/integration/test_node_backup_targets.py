@@ -51,11 +51,13 @@ def test_backups_are_replicated_to_all_target_nodes(made: DaemonCluster) -> None
     )
 
     second.kill()
-    assert "Not on all nodes of the target yet" in back_up_volume(manager)
+    assert "Some nodes of the target missed this backup" in back_up_volume(manager)
     assert len(repository_files(first)) == 2
     second.start()
     until(
-        lambda: repository_files(second) == repository_files(first), "it gets what it missed", timeout=3 * RETRY_DELAY
+        lambda: repository_files(second) == repository_files(first),
+        "the restarted node receives the missed backup",
+        timeout=3 * RETRY_DELAY,
     )
     assert "no errors were found" in run(
         "env", f"RESTIC_PASSWORD={key}", "restic", "-r", repository, "--no-cache", "--no-lock", "check", "--read-data"

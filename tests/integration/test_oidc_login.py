@@ -19,7 +19,7 @@ from common.identity import requests
 from common.protocol import users_api
 from common.web.dashboard import SIGN_IN_PATH
 from manager.api.users import PATH
-from manager.auth.oidc import provider as asking
+from manager.auth.oidc import provider as provider_module
 from manager.state import user_credentials
 from tests.harness.oidc_provider import CLIENT_ID, CLIENT_SECRET, FakeOidcProvider, run_oidc_provider
 from tests.harness.ports import free_port
@@ -107,7 +107,7 @@ async def test_groups_determine_role_and_stacks(at: UserApi, there: FakeOidcProv
     kept = at.chief.store.view().find(type(_first_user(at)), "name", "ann")[0]
     assert made["token"] not in repr(kept)
     for method, path in (("POST", "renew"), ("POST", "tokens"), ("POST", "update")):
-        with pytest.raises(Exception, match="signs in by http://127"):
+        with pytest.raises(Exception, match="is managed by the identity provider http://127"):
             await at.call(method, f"{PATH}/ann/{path}", {"Name": "x", "Role": "admin"})
 
 
@@ -174,30 +174,33 @@ async def test_invalid_logins_are_rejected(at: UserApi, there: FakeOidcProvider,
     now = int(time.time())
     code = await browser.code()
     assert (await browser.enter(code=code))[0] == 200
-    assert await login_error(code=code) == (401, "the provider refuses (invalid_grant: bad code)")
+    assert await login_error(code=code) == (401, "OIDC provider rejected the request (invalid_grant: bad code)")
     assert (await login_error(verifier="w" * 43))[0] == 401
     assert (await login_error(redirect="https://other.example/"))[0] == 401
-    assert "is of another sign-in" in (await login_error(nonce="n2"))[1]
-    assert "is of another sign-in" in (await login_error(nonce=""))[1]
+    assert "the nonce does not match" in (await login_error(nonce="n2"))[1]
+    assert "the nonce does not match" in (await login_error(nonce=""))[1]
     for changed, sentence in (
         ({"iss": "https://other.example"}, "Invalid issuer"),
         ({"aud": "other"}, "Audience doesn't match"),
-        ({"aud": [CLIENT_ID, "other"]}, "for another client"),
-        ({"azp": "other"}, "for another client"),
+        ({"aud": [CLIENT_ID, "other"]}, "issued to another client"),
+        ({"azp": "other"}, "issued to another client"),
         ({"exp": now - 120}, "expired"),
         ({"iat": now + 600}, "not yet valid"),
-        ({"nonce": None}, "another sign-in"),
+        ({"nonce": None}, "the nonce does not match"),
     ):
         there.changed = changed
         status, message = await login_error()
         assert (status, sentence in message) == (401, True), message
     there.changed = {"exp": now - 20, "iat": now + 20}
-    assert (await browser.enter())[0] == 200, "clocks differ"
+    assert (await browser.enter())[0] == 200, "small clock skew is tolerated"
     there.changed = {"groups": ["others"]}
-    assert await login_error() == (403, "Ann may do nothing here: these groups have no role, by --oidc-groups: others")
+    assert await login_error() == (
+        403,
+        "access denied for Ann: --oidc-groups maps none of the user's groups to a role (groups: others)",
+    )
     there.changed = {}
     there.claims = {"sub": "8", "preferred_username": "ann", "groups": ["ops"]}
-    assert (await login_error())[0] == 409, "nobody takes another one's place by a name"
+    assert (await login_error())[0] == 409, "another subject cannot take over an existing user name"
 
 
 async def test_id_token_must_be_signed_by_provider_key(
@@ -207,7 +210,7 @@ async def test_id_token_must_be_signed_by_provider_key(
     old, _ = there.key
     there.new_key("second")
     assert (await browser.enter())[0] == 401, "keys are not fetched for each token"
-    monkeypatch.setattr(asking, "KEY_REFETCH_INTERVAL", 0.0)
+    monkeypatch.setattr(provider_module, "KEY_REFETCH_INTERVAL", 0.0)
     assert (await browser.enter())[0] == 200
     good = there.sign
 

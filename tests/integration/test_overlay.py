@@ -40,7 +40,7 @@ def service(lab: ClusterLab, name: str, count: int, *flags: str) -> Iterator[Non
         yield
     finally:
         lab.cluster.ask("service", "rm", name)
-        lab.cluster.until(lambda: all(not service_containers(host, name) for host in lab.hosts), f"{name} is gone")
+        lab.cluster.until(lambda: all(not service_containers(host, name) for host in lab.hosts), f"{name} is removed")
 
 
 @contextmanager
@@ -50,7 +50,9 @@ def network(lab: ClusterLab, name: str, *flags: str) -> Iterator[None]:
         yield
     finally:
         lab.cluster.until(lambda: lab.cluster.ask("network", "rm", name), f"{name} can be removed")
-        lab.cluster.until(lambda: not any(overlay_links(lab, host) for host in lab.hosts), "no device of it is left")
+        lab.cluster.until(
+            lambda: not any(overlay_links(lab, host) for host in lab.hosts), "the network's devices are removed"
+        )
 
 
 def overlay_links(lab: ClusterLab, host: Host, *, ingress: bool = False) -> list[str]:
@@ -108,11 +110,11 @@ def test_every_container_reaches_every_container(lab: ClusterLab) -> None:
         for (_, container), host in there.items():
             assert {answer.rpartition("-")[0] for answer in fetch_each(host, container, *at.values())} == names
             found = Counter(fetch_each(host, container, *["web"] * 12))
-            assert len(found) == 6, "the service's address leads to every task in turn"
+            assert len(found) == 6, "the VIP balances across all tasks"
             assert set(resolve(host, container, "tasks.web")) == set(at.values())
             assert [answer.rpartition("-")[2] for answer in fetch_each(host, container, *slots)] == list("123456")
         for host in lab.hosts:
-            assert not host.run("conntrack", "-L", "-p", "udp", "--dport", "4789"), "tunnels are no connections"
+            assert not host.run("conntrack", "-L", "-p", "udp", "--dport", "4789"), "tunnel traffic bypasses conntrack"
 
 
 def test_overlay_devices_exist_only_while_tasks_need_them(lab: ClusterLab) -> None:
@@ -122,11 +124,12 @@ def test_overlay_devices_exist_only_while_tasks_need_them(lab: ClusterLab) -> No
         flags = ("--network", "app", "--constraint", f"node.hostname!={two.name}")
         with service(lab, "web", 2, "--replicas", "2", "--replicas-max-per-node", "1", *flags):
             lab.cluster.until(
-                lambda: len(overlay_links(lab, manager)) == len(overlay_links(lab, one)) == 2, "bridge and tunnel"
+                lambda: len(overlay_links(lab, manager)) == len(overlay_links(lab, one)) == 2,
+                "the bridge and the tunnel exist",
             )
             assert not overlay_links(lab, two)
         lab.cluster.until(
-            lambda: not any(overlay_links(lab, host) for host in lab.hosts), "they are gone with the tasks"
+            lambda: not any(overlay_links(lab, host) for host in lab.hosts), "the devices are removed with the tasks"
         )
 
 
@@ -142,10 +145,10 @@ def test_standalone_containers_communicate_on_attachable_networks(lab: ClusterLa
                 v6 = there.docker(
                     "inspect", "-f", '{{(index .NetworkSettings.Networks "shared").GlobalIPv6Address}}', other
                 ).strip()
-                lab.cluster.until(lambda: fetch(here, name, v4), "the other answers over IPv4")  # noqa: B023
-                lab.cluster.until(lambda: fetch(here, name, f"[{v6}]"), "and over IPv6")  # noqa: B023
+                lab.cluster.until(lambda: fetch(here, name, v4), "the other container responds over IPv4")  # noqa: B023
+                lab.cluster.until(lambda: fetch(here, name, f"[{v6}]"), "the other container responds over IPv6")  # noqa: B023
                 assert "shared" in here.docker("network", "ls", "--filter", "driver=overlay"), (
-                    "a worker knows what it is on"
+                    "a worker lists the overlay networks that it is attached to"
                 )
                 assert name in here.docker("network", "inspect", "shared")
         finally:
@@ -176,13 +179,15 @@ def test_custom_mac_address_is_reachable_from_every_node(lab: ClusterLab) -> Non
                     for ip in (ips[0], f"[{ips[1]}]"):
                         lab.cluster.until(lambda: fetch(host, "other", ip), f"{host.name} reaches {ip}")  # noqa: B023
                     target = container_address(host, "other", "shared")
-                    lab.cluster.until(lambda: fetch(here, "chosen", target), "it reaches others")  # noqa: B023
+                    lab.cluster.until(lambda: fetch(here, "chosen", target), "the container reaches its peers")  # noqa: B023
                 assert set(neighbor_table(here, "other", "shared").items()) >= {(ip, mac) for ip in ips}
-                lab.cluster.until(lambda: lab.managers[0].shoal("network", "doctor"), "the doctor finds nothing")
+                lab.cluster.until(lambda: lab.managers[0].shoal("network", "doctor"), "the doctor finds no differences")
                 here.docker("rm", "-f", "chosen")
                 usual = {(ips[0], "02:42:0a:4d:00:09"), (ips[1], "02:42:0a:4d:00:09")}
-                assert set(neighbor_table(here, "other", "shared").items()) >= usual, "they forget the MAC address"
-            with pytest.raises(LabError, match=r"it belongs to 10\.77\.0\.5"):
+                assert set(neighbor_table(here, "other", "shared").items()) >= usual, (
+                    "peers drop the custom MAC address"
+                )
+            with pytest.raises(LabError, match=r"is reserved for 10\.77\.0\.5"):
                 one.docker(
                     "run", "--rm", "--network", "shared", "--mac-address", "02:42:0a:4d:00:05", "busybox", "true"
                 )
@@ -201,9 +206,11 @@ def test_restarting_attached_container_waits_for_managers(lab: ClusterLab) -> No
             lab.cut(host.name, manager.name)
             host.start()
             state = ("inspect", "-f", "{{.State.Status}} {{.State.Error}}", "back")
-            lab.cluster.until(lambda: "restarting the manager at" in host.docker(*state), "it waits")
+            lab.cluster.until(
+                lambda: "restarting the manager at" in host.docker(*state), "the container waits for a manager"
+            )
             lab.heal()
-            lab.cluster.until(lambda: host.docker(*state).strip() == "running", "it runs again")
+            lab.cluster.until(lambda: host.docker(*state).strip() == "running", "the container is running again")
         finally:
             lab.heal()
             host.docker("rm", "-f", "back")
@@ -215,14 +222,14 @@ def test_published_port_is_reachable_on_every_node(lab: ClusterLab) -> None:
     flags = ("--publish", "8080:80", "--constraint", f"node.hostname!={two.name}")
     with service(lab, "web", 4, "--replicas", "4", "--replicas-max-per-node", "2", *flags):
         for host in lab.hosts:
-            lab.cluster.until(lambda: fetch_published(lab, host, 8080), f"{host.name} answers")  # noqa: B023
+            lab.cluster.until(lambda: fetch_published(lab, host, 8080), f"{host.name} responds")  # noqa: B023
             found = Counter(fetch_published_many(lab, host, 8080, 20))
             assert sorted(found.values()) == [5, 5, 5, 5], found
             assert "web-" in host.run("curl", "-sS", "--max-time", "3", "http://127.0.0.1:8080/")
         assert overlay_links(lab, two, ingress=True), "a node without a task has the ingress network"
         assert {name.split("-")[1] for name in found} == {manager.name, one.name}
     lab.cluster.until(
-        lambda: not any(overlay_links(lab, h, ingress=True) for h in lab.hosts), "the ingress network rests"
+        lambda: not any(overlay_links(lab, h, ingress=True) for h in lab.hosts), "the ingress devices are removed"
     )
 
 
@@ -249,7 +256,7 @@ def test_lost_host_gets_no_traffic_and_its_tasks_are_rescheduled(lab: ClusterLab
         finally:
             two.start()
             lab.cluster.until_ready()
-        lab.cluster.until(lambda: fetch_published(lab, two, 8081), "the host is back, and reaches the tasks that moved")
+        lab.cluster.until(lambda: fetch_published(lab, two, 8081), "the restarted host reaches the rescheduled tasks")
         for answer in fetch_published_many(lab, two, 8081, 20):
             assert f"-{one.name}-" in answer
 
@@ -260,12 +267,12 @@ def test_daemon_repairs_tunnel_entries_on_start(lab: ClusterLab) -> None:
     with network(lab, "app"), service(lab, "web", 3, *flags):
         here, there = service_containers(manager, "web")[0], service_containers(one, "web")[0]
         target = container_address(one, there, "app")
-        lab.cluster.until(lambda: fetch(manager, here, target), "they reach one another")
+        lab.cluster.until(lambda: fetch(manager, here, target), "the tasks reach each other")
         tunnel = next(name for name in overlay_links(lab, manager) if name.startswith("vx-"))
         pid = manager.docker("inspect", "-f", "{{.State.Pid}}", here).strip()
         inside = ("nsenter", "-t", pid, "-n", "--", "curl", "-sS", "--max-time", "2", f"http://{target}/")
         manager.kill_daemon()
-        assert manager.run(*inside), "the network goes on without the daemon"
+        assert manager.run(*inside), "the network keeps working without the daemon"
         for line in manager.run("bridge", "fdb", "show", "dev", tunnel).splitlines():
             if " dst " in line:
                 manager.run("bridge", "fdb", "del", line.split()[0], "dev", tunnel, "self")

@@ -74,7 +74,7 @@ class FakeUpstream:
             offset += 50_000
 
     async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
-        raise Unavailable("the upstream is away")
+        raise Unavailable("the upstream is unavailable")
 
 
 class PeerNode:
@@ -262,7 +262,7 @@ async def test_container_access_requires_a_manager_with_a_current_grant(world: P
     ):
         assert await status(identity, grant) == 403
     holder.sharing.locator.receive(world.membership("a", "m"))
-    assert await status(manager, good) == 403, "it was removed"
+    assert await status(manager, good) == 403, "the manager was removed from the cluster"
 
 
 async def test_additional_routes_are_restricted_to_cluster_nodes(world: PeerCluster) -> None:
@@ -300,7 +300,7 @@ async def test_removed_node_is_cut_off_mid_transfer(world: PeerCluster) -> None:
         assert await second == DATA
         upstream.release()
         assert await first == DATA
-    assert direct.opened == 1, "the removed node has to go to the upstream"
+    assert direct.opened == 1, "the removed node falls back to the upstream"
     status, _ = await request_blob(world, holder, world.root.identity("b", "worker"), world.grant("a", "b"))
     assert status == 403
 
@@ -331,7 +331,7 @@ async def test_queued_download_is_not_offered_to_peers(world: PeerCluster) -> No
 
 async def test_blob_without_size_or_upstream_comes_from_a_complete_holder(world: PeerCluster) -> None:
     one, other = await world.node("a"), await world.node("b")
-    with pytest.raises(NotFound, match="no other node can give the blob"):
+    with pytest.raises(NotFound, match="blob .* is not available from any other node"):
         await other.bring(size=None)
     await one.bring(FakeUpstream())
     await world.known(one)

@@ -84,7 +84,7 @@ async def test_blob_with_wrong_digest_is_rejected_and_removed() -> None:
         registry.image("1", [random_layer("a")])
         digest = registry.layers("1")[0]
         registry.blobs[digest] = registry.blobs[digest][:-1] + b"x"
-        with pytest.raises(InvalidArgument, match=r"verification failed|damaged"):
+        with pytest.raises(InvalidArgument, match=r"verification failed|corrupt"):
             await pull(registry, store, client)
         with pytest.raises(NotFound):
             store.resolve(f"{registry.host}/app:1")
@@ -101,7 +101,7 @@ async def test_layer_with_wrong_diff_id_is_rejected() -> None:
         mixed = two.replace(registry.layers("2")[0].encode(), registry.layers("1")[0].encode())
         mixed = mixed.replace(*(f'"size": {len(registry.blobs[registry.layers(t)[0]])}'.encode() for t in ("2", "1")))
         registry.manifests["3"] = (kind, mixed)
-        with pytest.raises(InvalidArgument, match="its image says"):
+        with pytest.raises(InvalidArgument, match="layer diff ID mismatch"):
             await pull(registry, store, client, "app:3")
         assert one
 
@@ -231,7 +231,7 @@ async def test_stack_users_reach_only_configured_node_local_registries() -> None
         port, by_number = registry.host.rpartition(":")[2], registry.host
         for host in (by_number, f"localhost:{port}", f"[::ffff:7f00:1]:{port}"):
             registry.host = host
-            with task_confinement(confined=True), pytest.raises(Forbidden, match="only admins name"):
+            with task_confinement(confined=True), pytest.raises(Forbidden, match="only admins are allowed to use it"):
                 await pull(registry, store, client)
         caller.set_caller(Caller("vera", "view"))
         with pytest.raises(ShoalError):
@@ -277,7 +277,7 @@ async def test_identity_token_replaces_the_password() -> None:
     async with registry_and_client() as (registry, store, client):
         registry.image("1", [random_layer("a")])
         registry.token = "good"
-        with pytest.raises(ShoalError, match="no token"):
+        with pytest.raises(ShoalError, match="denied the token request"):
             await pull(registry, store, client, account=Credentials(identity_token="another"))
         await pull(registry, store, client, account=Credentials(identity_token=IDENTITY_TOKEN))
         assert not any(
@@ -355,7 +355,7 @@ async def test_push_fails_on_301_redirect_of_post() -> None:
             return web.Response(status=301, headers={"Location": "/"}) if request.method == "POST" else None
 
         registry.faults.append(fault)
-        with pytest.raises(Unavailable, match="redirects a POST with status 301"):
+        with pytest.raises(Unavailable, match="redirected a POST request with status 301"):
             await push(registry, client)
 
 
@@ -469,7 +469,7 @@ async def test_aborted_pull_resumes_later() -> None:
     async with registry_and_client() as (registry, store, client):
         digest = await _abort_pull(registry, store, client, gate := asyncio.Event())
         await store.components.garbage.collect()
-        assert partial_downloads(store), "a lease keeps what came"
+        assert partial_downloads(store), "a lease protects the partial download"
         gate.set()
         await pull(registry, store, client)
         assert registry.gets(digest)[-1]["Range"].startswith("bytes=")
@@ -552,7 +552,7 @@ async def test_unsupported_manifests_are_rejected_with_clear_errors() -> None:
             "chart", f"{OCI}manifest.v1+json", {"config": {"mediaType": "x/y", **registry.put(b"{}")}, "layers": []}
         )
         registry.manifests["broken"] = (f"{OCI}manifest.v1+json", b"[")
-        for tag, sentence in (("old", "schema 1"), ("chart", "no container image"), ("broken", "invalid manifest")):
+        for tag, sentence in (("old", "schema 1"), ("chart", "not a container image"), ("broken", "invalid manifest")):
             with pytest.raises((Unsupported, InvalidArgument), match=sentence):
                 await pull(registry, store, client, f"app:{tag}")
         with pytest.raises(NotFound, match="not found: manifest unknown: manifest unknown"):
@@ -562,7 +562,7 @@ async def test_unsupported_manifests_are_rejected_with_clear_errors() -> None:
 async def test_unreachable_registry_is_reported() -> None:
     async with registry_and_client() as (registry, store, client):
         registry.host = "127.0.0.1:9"
-        with pytest.raises(Unavailable, match=r"registry 127\.0\.0\.1:9 cannot be reached"):
+        with pytest.raises(Unavailable, match=r"registry 127\.0\.0\.1:9 is unreachable"):
             await pull(registry, store, client)
         with pytest.raises(ShoalError):
             await client.describe(parse_reference("127.0.0.1:9/app"), Credentials())
@@ -585,9 +585,9 @@ async def test_slow_registry_is_skipped_briefly_except_the_cluster_registry(
         with monkeypatch.context() as hurry:
             hurry.setattr(distribution, "_DESCRIBE_TIMEOUT", 0)
             assert (await own.describe(reference, Credentials()))["Descriptor"]["digest"] == described["digest"]
-            with pytest.raises(Unavailable, match="does not answer in time"):
+            with pytest.raises(Unavailable, match=r"request to registry .* timed out"):
                 await client.describe(reference, Credentials())
-        with pytest.raises(Unavailable, match="did not answer a moment ago"):
+        with pytest.raises(Unavailable, match="recently failed to respond"):
             await client.describe(reference, Credentials())
         clock.monotonic = lambda: 104.0
         assert (await client.describe(reference, Credentials()))["Descriptor"]["digest"] == described["digest"]
@@ -615,5 +615,5 @@ async def test_proxy_environment_variables_are_honored(monkeypatch: pytest.Monke
         await client.pull_quietly(reference)
         assert store.resolve(str(reference)).tags
         monkeypatch.setenv("no_proxy", "far.invalid")
-        with pytest.raises(Unavailable, match=r"registry far\.invalid cannot be reached"):
+        with pytest.raises(Unavailable, match=r"registry far\.invalid is unreachable"):
             await client.pull_quietly(reference)

@@ -58,7 +58,7 @@ async def main():
             try:
                 await log.barrier()
                 break
-            except Unavailable:  # a busy machine elects anew
+            except Unavailable:  # a busy machine can trigger a new election
                 continue
         print(json.dumps([item.decode() for item in machine.data]), flush=True)
         async def write(worker):
@@ -155,4 +155,4 @@ async def test_nothing_acknowledged_is_lost_when_all_are_killed_during_snapshots
         for id in ("a", "b", "c"):
             kept = json.loads(await asyncio.to_thread(group.line, id))
             assert acknowledged <= set(kept), f"{id} lost {len(acknowledged - set(kept))} of {len(acknowledged)}"
-            assert len(kept) == len(set(kept)), "an entry is there twice"
+            assert len(kept) == len(set(kept)), "an entry is duplicated"

@@ -37,8 +37,8 @@ def test_manual_rebalance_moves_tasks_to_a_reactivated_node(made: DaemonCluster)
     manager.docker(*create, "--update-monitor", "100ms", "--name", "web", "busybox", "sleep", "100000")
     mount = "type=volume,source=data,target=/data"
     manager.docker(*create, "--mount", mount, "--name", "db", "busybox", "sleep", "100000")
-    until(lambda: tasks_per_node(made, "web") == tasks_per_node(made, "db") == {ids[0]: 2}, "all run on one node")
-    assert "All tasks are where they should be" in manager.shoal("node", "rebalance").stdout
+    until(lambda: tasks_per_node(made, "web") == tasks_per_node(made, "db") == {ids[0]: 2}, "all tasks run on one node")
+    assert "No tasks need to move" in manager.shoal("node", "rebalance").stdout
 
     manager.docker("node", "update", "--availability", "active", ids[1])
     planned = [
@@ -49,8 +49,11 @@ def test_manual_rebalance_moves_tasks_to_a_reactivated_node(made: DaemonCluster)
     moved = manager.shoal("node", "rebalance")
     assert (moved.returncode, "web." in moved.stdout) == (0, True), moved.stderr
     assert tasks_per_node(made, "web") == {ids[0]: 1, ids[1]: 1}
-    assert tasks_per_node(made, "db") == {ids[0]: 2}, "its data stays"
-    assert "tasks stay: they have data on their node" in manager.shoal("service", "inspect", "--pretty", "db").stdout
+    assert tasks_per_node(made, "db") == {ids[0]: 2}, "tasks with local data are not moved"
+    assert (
+        "tasks are not moved: the service uses node-local storage"
+        in manager.shoal("service", "inspect", "--pretty", "db").stdout
+    )
     assert manager.shoal("swarm", "update", "--rebalance").returncode == 0
     assert manager.ask(BALANCE) == {"Always": True, "UnderWay": False}
     assert manager.shoal("swarm", "update", "--rebalance=false").returncode == 0
@@ -69,10 +72,10 @@ def test_automatic_rebalance_moves_tasks_when_a_node_joins_or_returns() -> None:
 
         def assert_rebalanced(after: int) -> None:
             """Advance the manager's clock past the time that a node must be up, and update the swarm to trigger a check."""
-            cluster.until(lambda: call_host_api(manager, BALANCE)["UnderWay"], "tasks are about to move")
+            cluster.until(lambda: call_host_api(manager, BALANCE)["UnderWay"], "a rebalance is pending")
             manager.set_clock(after)
             manager.docker("swarm", "update", "--task-history-limit", str(after))
-            cluster.until(lambda: not call_host_api(manager, BALANCE)["UnderWay"], "they have moved")
+            cluster.until(lambda: not call_host_api(manager, BALANCE)["UnderWay"], "the rebalance has finished")
             assert sorted(task.host for task in cluster.running("web")) == [manager.name, worker.name]
 
         cluster.until_running("web", 2)

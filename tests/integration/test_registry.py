@@ -104,10 +104,10 @@ def test_docker_py_pulls_and_pushes(shoald: Daemon, clean: None) -> None:
     ("arguments", "sentence"),
     [
         (("pull", f"{HOST}/none:1"), "not found: manifest unknown: manifest unknown"),
-        (("pull", "localhost:5009/base:1"), "registry localhost:5009 cannot be reached"),
+        (("pull", "localhost:5009/base:1"), "registry localhost:5009 is unreachable"),
         (("push", f"{HOST}/none:1"), "An image does not exist locally"),
         (("pull", "--platform", "linux/%", f"{HOST}/base:1"), "invalid platform"),
-        (("search", f"{HOST}/base"), "has no search"),
+        (("search", f"{HOST}/base"), "does not support search"),
     ],
 )
 def test_invalid_commands_fail_with_clear_errors(
@@ -120,11 +120,11 @@ def test_invalid_commands_fail_with_clear_errors(
 
 def test_a_service_pulls_its_image_by_digest(shoald: Daemon, clean: None) -> None:
     name = f"{HOST}/base:1"
-    until(lambda: shoald.status("/nodes", "GET") == 200, "the node is there")
+    until(lambda: shoald.status("/nodes", "GET") == 200, "the manager responds")
     shoald.docker("service", "create", "--detach", "--name", "pulled", name, "sleep", "1000")
     try:
         tasks = ("service", "ps", "--no-trunc", "--format", "{{.Image}} {{.CurrentState}}", "pulled")
-        until(lambda: " Running" in shoald.docker(*tasks), "the task runs")
+        until(lambda: " Running" in shoald.docker(*tasks), "the task is running")
         assert f"{name}@sha256:" in shoald.docker(*tasks)
         account = base64.urlsafe_b64encode(b'{"username": "me", "password": "x"}').decode()
         body = '{"Name": "ours", "TaskTemplate": {"ContainerSpec": {"Image": "x"}}, "Mode": {"Replicated": {"Replicas": 0}}}'
@@ -137,7 +137,7 @@ def test_a_service_pulls_its_image_by_digest(shoald: Daemon, clean: None) -> Non
     finally:
         shoald.docker("service", "rm", "pulled")
         shoald.docker("service", "rm", "ours", check=False)
-        until(lambda: not shoald.ask("/containers/json", all="1"), "its container is gone", timeout=30)
+        until(lambda: not shoald.ask("/containers/json", all="1"), "the task's container is removed", timeout=30)
 
 
 def test_authenticated_registry_requires_login(shoald: Daemon, clean: None, tmp_path: Path) -> None:

@@ -56,19 +56,19 @@ def test_services_pull_with_cluster_credentials_on_any_node(
             one.docker("rmi", f"{place}/app:1", "busybox:latest")
         monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "nobodys"))
         manager.docker(*create, "--name", "without", f"{place}/app:1", "sleep", "100000")
-        until(lambda: "access denied" in task_errors(manager, "without"), "nobody may pull it")
+        until(lambda: "access denied" in task_errors(manager, "without"), "the pull without credentials is denied")
 
         wrong = manager.shoal("registry", "login", "-u", "me", "--password-stdin", place, stdin="wrong")
-        assert (wrong.returncode, "the registry refused the user name or password" in wrong.stderr) == (1, True)
+        assert (wrong.returncode, "login failed: incorrect username or password" in wrong.stderr) == (1, True)
         right = manager.shoal("registry", "login", "-u", "me", "--password-stdin", place, stdin=PASSWORD)
         assert (right.returncode, place in right.stdout) == (0, True), right.stderr
         (listed,) = (json.loads(line) for line in manager.shoal("registry", "accounts", "--json").stdout.splitlines())
         assert (listed["Registry"], listed["Username"], listed["Status"]) == (place, "me", "ok")
 
         manager.docker(*create, "--name", "app", f"{place}/app:1", "sleep", "100000")
-        assert "@sha256:" in manager.docker("service", "inspect", "app"), "its digest is known"
+        assert "@sha256:" in manager.docker("service", "inspect", "app"), "the image is pinned to its digest"
         for name in ("app", "without"):
-            until(partial(is_running, manager, name), "it runs")
+            until(partial(is_running, manager, name), "the task is running")
         for one in made.daemons:
             files = [file for file in one.root.rglob("*") if file.is_file()]
             assert not [file for file in files if PASSWORD.encode() in file.read_bytes()]
@@ -100,5 +100,5 @@ async def test_credential_helper_runs_unprivileged_with_only_its_own_variables(
     with pytest.raises(ShoalError, match="docker-credential-cloud failed: no role"):
         await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "wrong"})
     monkeypatch.setattr(credential_helper, "HELPER_TIMEOUT", 0.2)
-    with pytest.raises(ShoalError, match="did not answer within"):
+    with pytest.raises(ShoalError, match="timed out after"):
         await credential_helper.fetch_credentials("cloud", "docker.io", {"KEY": "silent"})

@@ -35,12 +35,15 @@ def test_tasks_start_after_expired_token_is_refreshed(tmp_path: Path, monkeypatc
             manager.shoal(*login, REGISTRY)
         amazon.keys.add(KEY)
         manager.shoal(*login, REGISTRY)
-        made.cluster.until(lambda: amazon.given == 2, "the leader has had its first look at the new account")
+        made.cluster.until(lambda: amazon.given == 2, "the leader has refreshed the new credentials once")
 
         amazon.expire()
         create = ("service", "create", "-d", "--no-resolve-image", "--constraint", "node.role==worker")
         manager.docker(*create, "--name", "app", IMAGE, *SLEEP)
-        made.cluster.until(lambda: any("denied" in task.error for task in made.cluster.tasks("app")), "it is refused")
+        made.cluster.until(
+            lambda: any("denied" in task.error for task in made.cluster.tasks("app")),
+            "the pull with the expired token is denied",
+        )
         manager.kill_daemon("manager")  # a new leader runs the helper immediately, not after 10 minutes
         made.cluster.until_running("app", 1)
         assert [account["Trouble"] for account in call_host_api(manager, "/shoal/v1/cluster/accounts")] == [""]

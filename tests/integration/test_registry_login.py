@@ -72,7 +72,7 @@ async def test_login_accepts_correct_password_and_rejects_wrong_one(shoald: Daem
         assert (good.returncode, good.stdout) == (0, "Login Succeeded\n"), good.stderr
         bad = await login(shoald, tmp_path, "wrong")
     assert bad.returncode == 1
-    assert "the registry refused the user name or password (401 from 127.0.0.1)" in bad.stderr
+    assert "login failed: incorrect username or password (status 401 from 127.0.0.1)" in bad.stderr
 
 
 async def test_registry_without_authentication_accepts_any_login(shoald: Daemon, tmp_path: Path) -> None:
@@ -83,12 +83,12 @@ async def test_registry_without_authentication_accepts_any_login(shoald: Daemon,
 async def test_unknown_scheme_and_unreachable_registry_are_reported(shoald: Daemon, tmp_path: Path) -> None:
     async with fake_registry(shoald, "Negotiate"):
         unknown = await login(shoald, tmp_path, "right")
-    assert "asks for authentication of a kind that is not known" in unknown.stderr
+    assert "requires an unsupported authentication scheme" in unknown.stderr
     dead = await login(shoald, tmp_path, "right", "127.0.0.1:5001")
     assert dead.returncode == 1
-    assert "registry 127.0.0.1:5001 cannot be reached" in dead.stderr
+    assert "registry 127.0.0.1:5001 is unreachable" in dead.stderr
     body = ("-H", "Content-Type: application/json", "-d", '{"username": "me", "registrytoken": "x"}')
-    assert "use a user name and a password" in shoald.curl("/auth", *body)
+    assert "use a username and password" in shoald.curl("/auth", *body)
 
 
 async def test_login_stores_identity_token_from_registry(shoald: Daemon, tmp_path: Path) -> None:
@@ -98,7 +98,7 @@ async def test_login_stores_identity_token_from_registry(shoald: Daemon, tmp_pat
         assert good.returncode == 0, good.stderr
         kept = json.loads((tmp_path / "config.json").read_text())["auths"][ADDRESS]
         assert kept["identitytoken"] == "long"
-        for token, status in (("long", "Login Succeeded"), ("another", "refused the user name or password")):
+        for token, status in (("long", "Login Succeeded"), ("another", "incorrect username or password")):
             account = json.dumps({"serveraddress": ADDRESS, "identitytoken": token})
             body = ("-H", "Content-Type: application/json", "-d", account)
             assert status in await asyncio.to_thread(shoald.curl, "/auth", *body)

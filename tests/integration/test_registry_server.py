@@ -113,7 +113,7 @@ def test_service_image_is_pinned_to_the_tag_digest(shoald: Daemon) -> None:
     shoald.docker("service", "create", "-d", "--name", "served", f"{HOST}/served:1", "sleep", "1000")
     image = shoald.docker("service", "inspect", "-f", "{{.Spec.TaskTemplate.ContainerSpec.Image}}", "served")
     assert image.strip() == f"{HOST}/served:1@{digest}"
-    until(lambda: "Running" in shoald.docker("service", "ps", "served"), "the task runs")
+    until(lambda: "Running" in shoald.docker("service", "ps", "served"), "the task is running")
     shoald.docker("service", "rm", "served")
 
 
@@ -213,7 +213,7 @@ def test_upload_resumes_after_a_crash(shoald: Daemon) -> None:
     assert registry_request(shoald, place, *_upload_options("PATCH", part))[0] == 202
     shoald.kill()
     shoald.start()
-    until(lambda: _is_registry_up(shoald), "the registry is back")
+    until(lambda: _is_registry_up(shoald), "the registry has restarted")
     assert registry_request(shoald, place)[0] == 204
     assert (
         registry_request(shoald, f"{place}?digest={urllib.parse.quote(digest)}", *_upload_options("PUT", rest))[0]
@@ -265,7 +265,7 @@ def test_kills_during_push_and_gc_lose_no_acknowledged_data(shoald: Daemon, tmp_
         if pushing.wait(20) == 0:
             done.add(str(turn))
         shoald.start()
-        until(lambda: _is_registry_up(shoald), "the registry is back")
+        until(lambda: _is_registry_up(shoald), "the registry has restarted")
         fsck(shoald)
         status, listed = registry_request(shoald, "/v2/kill/tags/list")
         assert done <= (set(json.loads(listed)["tags"]) if status == 200 else set())
@@ -286,7 +286,7 @@ def test_gc_removes_unreferenced_blobs(shoald: Daemon) -> None:
     assert blob.exists()
     assert "Removed" in shoald.shoal("registry", "gc", "-f").stdout
     assert registry_request(shoald, f"/v2/loose/blobs/sha256:{digest}")[0] == 404
-    assert "Copies: 2" in shoald.shoal("registry", "df").stdout
+    assert "2 per blob" in shoald.shoal("registry", "df").stdout
 
 
 def test_full_disk_returns_507_and_leaves_no_partial_upload() -> None:
@@ -295,14 +295,14 @@ def test_full_disk_returns_507_and_leaves_no_partial_upload() -> None:
         run("mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", str(made.root))
         try:
             made.start()
-            until(lambda: _is_registry_up(made), "the registry answers")
+            until(lambda: _is_registry_up(made), "the registry responds")
             file = made.folder / "large"
             file.write_bytes(bytes(60 << 20))
             digest = hashlib.sha256(file.read_bytes()).hexdigest()
             path = f"/v2/full/blobs/uploads/?digest=sha256:{digest}"
             status, said = registry_request(made, path, *_upload_options("POST", file))
             assert status == 507
-            assert "no space left on the disk" in json.loads(said)["errors"][0]["message"]
+            assert "no space left on device" in json.loads(said)["errors"][0]["message"]
             assert [*(made.root / "registry" / "uploads").iterdir()] == []
             file.write_bytes(b"small")
             digest = hashlib.sha256(b"small").hexdigest()
@@ -326,11 +326,11 @@ def test_pull_through_cache_serves_images_while_upstream_is_down(shoald: Daemon,
         shoald.docker("push", f"{UPSTREAM}/team/app:1")
         shoald.docker("rmi", f"{UPSTREAM}/team/app:1")
         shoald.docker("pull", name)
-    until(lambda: _is_fully_cached(shoald, "hub/team/app"), "all of it is kept")
+    until(lambda: _is_fully_cached(shoald, "hub/team/app"), "the image is fully cached")
     shoald.docker("rmi", name)
     assert "Downloaded newer image" in shoald.docker("pull", name)
     said = shoald.docker_result("pull", f"{HOST}/hub/team/app:2").stderr
-    assert "registry hub does not answer, and 2 is not cached" in said
+    assert "upstream registry hub is unavailable, and 2 is not cached" in said
     assert "denied" in shoald.docker_result("push", name).stderr
 
 

@@ -26,7 +26,7 @@ def shared_lab() -> Iterator[ClusterLab]:
     with make(1, 1) as made:
         made.cluster.ask(*CREATE, "--name", "web", "busybox", *PROGRAM)
         made.cluster.until_running("web", 1)
-        until(lambda: has_peer_addresses(made.host("manager1")), "the manager knows where the worker serves others")
+        until(lambda: has_peer_addresses(made.host("manager1")), "the manager has the worker's peer address")
         yield made
 
 
@@ -75,7 +75,7 @@ def test_sequential_execs_reuse_a_connection(lab: ClusterLab, manager: Host) -> 
         manager.docker("exec", "web.1", "true")
         present = {line.split()[-1] for line in peer_port_connections(lab)}
         assert present
-        assert present & before or not before, "one of them is still there"
+        assert present & before or not before, "a previous connection is reused"
         before = present
 
 
@@ -118,7 +118,9 @@ async def test_usage_stream_covers_all_nodes(lab: ClusterLab, manager: Host) -> 
 
 def test_inspect_logs_top_and_stats_work_remotely(lab: ClusterLab, manager: Host, container: str) -> None:
     assert manager.docker("inspect", "-f", "{{.Id}}", "web.1").strip() == container
-    assert manager.docker("inspect", "-f", "{{.NodeID}}", web_task_id(lab)).strip(), "a task's id still shows the task"
+    assert manager.docker("inspect", "-f", "{{.NodeID}}", web_task_id(lab)).strip(), (
+        "inspecting a task ID still shows the task"
+    )
     logs = subprocess.run(["docker", "-H", manager.url, "logs", "web.1"], capture_output=True, check=True)
     assert (logs.stdout, logs.stderr) == (b"started\n", b"wrong\n")
     assert "sleep 100000" in manager.docker("top", "web.1")
@@ -182,7 +184,7 @@ def test_a_task_is_stopped_from_another_node(lab: ClusterLab, manager: Host) -> 
     manager.docker(*CREATE, "--name", "over", "--restart-condition", "none", "busybox", *PROGRAM)
     lab.cluster.until_running("over", 1)
     manager.docker("stop", "-t", "0", "over.1")
-    until(lambda: "Running" not in manager.docker("service", "ps", "over"), "the task has ended")
+    until(lambda: "Running" not in manager.docker("service", "ps", "over"), "the task has stopped")
 
 
 def test_connections_close_when_client_is_killed(lab: ClusterLab, manager: Host) -> None:
@@ -194,12 +196,12 @@ def test_connections_close_when_client_is_killed(lab: ClusterLab, manager: Host)
     stuck = subprocess.Popen(
         ["docker", "-H", manager.url, "exec", "-i", "web.1", "sleep", "99999"], stdin=endless.stdout
     )
-    until(lambda: "sleep 99999" in manager.docker("top", "web.1"), "the command runs")
-    until(lambda: peer_port_connections(lab), "both are connected")
+    until(lambda: "sleep 99999" in manager.docker("top", "web.1"), "the command is running")
+    until(lambda: peer_port_connections(lab), "both clients are connected")
     for client in (followed, stuck, endless):
         client.kill()
         client.communicate()
-    until(lambda: not peer_port_connections(lab), "both connections have ended")
+    until(lambda: not peer_port_connections(lab), "both connections are closed")
 
 
 def peer_port_connections(lab: ClusterLab) -> list[str]:
@@ -219,7 +221,7 @@ def test_cluster_listing_includes_tasks_of_all_nodes(lab: ClusterLab, manager: H
         listed = manager.shoal("ps", "--cluster", "--no-trunc", "--format", "{{.ID}} {{.Node}}").splitlines()
         assert f"{container} worker1" in listed
         assert {line.split()[1] for line in listed} == {"worker1", "manager1"}
-        assert own not in " ".join(listed), "it is of no task"
+        assert own not in " ".join(listed), "standalone containers are not listed"
         assert manager.shoal("ps", "--cluster", "-q", "-n", "1").split() == [listed[0][:12]]
         names = manager.shoal("stats", "--cluster", "--no-stream", "--format", "{{.Name}}").split()
         assert {name.rpartition(".")[0] for name in names} == {"web.1", "here.1"}
@@ -231,7 +233,8 @@ def test_cluster_listing_includes_tasks_of_all_nodes(lab: ClusterLab, manager: H
 
 def test_node_local_operation_error_names_the_node(manager: Host) -> None:
     with pytest.raises(
-        LabError, match=r"No such container: web.1: this task's container is web\.1\.\w+ on node worker1: ask there"
+        LabError,
+        match=r"No such container: web.1: this task's container is web\.1\.\w+ on node worker1: run the command on that node",
     ):
         manager.docker("rename", "web.1", "other")
 
@@ -248,12 +251,14 @@ def test_standalone_containers_are_not_reachable_by_default(lab: ClusterLab, man
 def test_managers_reach_all_exposes_standalone_containers() -> None:
     with make(1, 1, "--managers-reach", "all") as made:
         manager, worker = made.host("manager1"), made.host("worker1")
-        until(lambda: has_peer_addresses(manager), "the manager knows where the worker serves others")
+        until(lambda: has_peer_addresses(manager), "the manager has the worker's peer address")
         own = worker.docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
         assert manager.docker("exec", "own", "hostname").strip() == own[:12]
         assert manager.docker("inspect", "-f", "{{.Id}}", own[:12]).strip() == own
         assert own in manager.shoal("ps", "--cluster", "--no-trunc", "-q").split()
-        with pytest.raises(LabError, match="No such container: own: it is on node worker1: ask there"):
+        with pytest.raises(
+            LabError, match="No such container: own: the container is on node worker1: run the command on that node"
+        ):
             manager.docker("rename", "own", "other")
         with pytest.raises(LabError, match="No such container: nosuch"):
             manager.docker("exec", "nosuch", "true")
@@ -285,7 +290,7 @@ def test_client_exits_when_remote_node_fails(lab: ClusterLab, manager: Host) -> 
         worker.start()
         lab.cluster.until_ready()
         lab.cluster.until_running("web", 1)
-        until(lambda: _can_exec(manager), "it is reached again")
+        until(lambda: _can_exec(manager), "exec works again")
 
 
 def _can_exec(manager: Host) -> bool:

@@ -44,7 +44,7 @@ TCP_REPAIR = 19  # from linux/tcp.h; closing such a socket sends no packet
 
 
 async def _raise_unavailable(_: object) -> Any:
-    raise Unavailable("no containers here")
+    raise Unavailable("this node runs no containers")
 
 
 class Node:
@@ -121,7 +121,7 @@ async def test_replica_is_promoted_on_failover(world: ReplicationTestbed) -> Non
     (data / "file").write_bytes(content)
     world.home("data", "a", "b")
     await eventually(lambda: two.copies.states()["data"].epoch == 1)
-    with pytest.raises(Unavailable, match="at home on another node"):
+    with pytest.raises(Unavailable, match="the primary of volume data is another node"):
         await two.copies.ensure_ready(["data"])
 
     world.home("data", "b", "a")
@@ -154,7 +154,7 @@ async def test_old_primary_becomes_replica_after_move(world: ReplicationTestbed)
 async def test_moved_volume_is_promoted_without_a_task(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     (Path((await one.volumes.create("data")).mountpoint) / "file").write_bytes(b"content")
-    world.home("data", "a", moving="b")
+    world.home("data", "a", move_target="b")
     await one.copies.run_final_sync("data", "b")
     world.home("data", "b")
     await eventually(lambda: two.volumes.epochs() == {"data": 2})
@@ -173,7 +173,7 @@ async def test_returning_primary_does_not_send_data_from_old_epoch(world: Replic
     await two.copies.run_final_sync("data", "a")
 
     world.home("data", "a", "b")
-    with pytest.raises(Unavailable, match="has not taken its place"):
+    with pytest.raises(Unavailable, match="has not been promoted"):
         await one.copies.run_final_sync("data", "b")
     await eventually(lambda: two.copies.states()["data"].taken_at != EPOCH)
     await one.volumes.release("data", "somebody")
@@ -190,7 +190,7 @@ async def test_move_ignores_quiesce_cooldown(world: ReplicationTestbed) -> None:
     three = await world.node("c")
     async with one.copies._locks["data"]:
         one.copies._cooldown_until["data"] = time.monotonic() + 3600
-    world.home("data", "a", "b", moving="c")
+    world.home("data", "a", "b", move_target="c")
     await eventually(lambda: three.copies.states()["data"].epoch == 1)
 
 
@@ -198,7 +198,7 @@ async def test_final_sync_of_move_bypasses_concurrency_limit(world: ReplicationT
     one, two = await world.node("a"), await world.node("b")
     await one.volumes.create("data")
     one.copies._sync_slots = asyncio.Semaphore(0)  # all slots are busy
-    world.home("data", "a", moving="b", closed=True)
+    world.home("data", "a", move_target="b", closed=True)
     async with asyncio.timeout(120):
         await one.copies.run_final_sync("data", "b")
     assert two.copies.states()["data"].epoch == 1
@@ -217,7 +217,7 @@ async def test_replication_connections_use_tcp_keepalive(
         return await start(answer, connection)
 
     monkeypatch.setattr(aiohttp.ClientResponse, "start", record_keepalive)
-    world.home("data", "a", moving="b", closed=True)
+    world.home("data", "a", move_target="b", closed=True)
     await one.copies.run_final_sync("data", "b")
     assert {*options} == {1}
 
@@ -244,7 +244,7 @@ async def test_primary_power_loss_during_transfer_does_not_lock_replica(
         transports[-1].abort()
         await asyncio.Event().wait()
 
-    world.home("data", "a", moving="b", closed=True)
+    world.home("data", "a", move_target="b", closed=True)
     with monkeypatch.context() as patch:
         patch.setattr(aiohttp.ClientResponse, "start", record_transport)
         patch.setattr(delivery, "_stream_segment", send_one_byte_then_vanish)
@@ -301,7 +301,7 @@ async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
 async def test_replication_succeeds_if_replica_learns_placement_late(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     await one.volumes.create("data")
-    world.home("data", "a", moving="b", closed=True)
+    world.home("data", "a", move_target="b", closed=True)
     two.copies.set_desired({})
     asyncio.get_running_loop().call_later(0.3, two.copies.set_desired, world.homes)
     await one.copies.run_final_sync("data", "b")
@@ -317,7 +317,7 @@ async def test_replica_rejects_data_from_non_primary(world: ReplicationTestbed) 
     await other.volumes.create("data")
     wrong = replace(world.homes["data"], primary="c", epoch=9)
     other.copies.set_desired({"data": wrong})
-    await eventually(lambda: "managers have not named it" in other.copies.states()["data"].error)
+    await eventually(lambda: "it is not the assigned primary" in other.copies.states()["data"].error)
     assert (two.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"right"
 
 
@@ -333,7 +333,7 @@ async def test_full_disk_is_reported_and_replica_is_preserved(
         replica_store, "require_free_space", lambda place, size=0: steps.require_free_space(place, size + (1 << 60))
     )
     (data / "file").write_bytes(b"new")
-    with pytest.raises(Unavailable, match="too few for a copy of the volume"):
+    with pytest.raises(Unavailable, match="not enough disk space for volume replication"):
         await one.copies.run_final_sync("data", "b")
     assert (two.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"old"
     monkeypatch.undo()
@@ -360,7 +360,7 @@ async def test_scheduled_backup_runs_on_replica_node(world: ReplicationTestbed) 
     assert (running[0], running[-1]) == (["data"], [])
     world.home("data", "a", "b")
     await eventually(lambda: two.copies.states()["data"].epoch == 1)
-    assert await backs_up_on_primary(), "the managers have not told the other node of the target"
+    assert await backs_up_on_primary(), "the target is not assigned to the replica node"
     two.backups.targets.assigned = {"disk": target}
     assert not await backs_up_on_primary()
     (data / "file").write_bytes(b"new")
@@ -375,6 +375,6 @@ async def test_scheduled_backup_runs_on_replica_node(world: ReplicationTestbed) 
             world.home("data", "b", "a")
             await asyncio.Event().wait()
 
-    with pytest.raises(Unavailable, match="is needed for a task"):
+    with pytest.raises(Unavailable, match="was interrupted because its placement changed"):
         await read()
     await two.copies.ensure_ready(["data"])

@@ -48,7 +48,7 @@ def test_oom_kill_of_child_is_reported_while_container_keeps_running(shoald: Dae
     script = "sh -c 'x=a; while true; do x=$x$x; done'; sleep 1000"
     limits = ("--memory", "16m", "--memory-swap", "16m")
     shoald.docker("run", "-d", "--name", "parent", *limits, "busybox", "sh", "-c", script)
-    until(lambda: _state(shoald, "parent")["OOMKilled"], "the kill is seen")
+    until(lambda: _state(shoald, "parent")["OOMKilled"], "the OOM kill is reported")
     assert _state(shoald, "parent")["Running"] is True
     shoald.discard("parent")
     heard = shoald.docker(
@@ -96,7 +96,7 @@ def test_log_rotation_bounds_a_log_flood(shoald: Daemon) -> None:
 
 
 def test_200_containers_get_unique_addresses_and_leak_nothing(shoald: Daemon) -> None:
-    until(lambda: '"br-' in shoald.snapshot().nft, "the worker has its assignments, with the ingress network")
+    until(lambda: '"br-' in shoald.snapshot().nft, "the worker has set up the ingress network")
     before = shoald.snapshot()
 
     with ThreadPoolExecutor(20) as pool:
@@ -169,7 +169,7 @@ def test_state_changes_on_full_disk_are_recovered_after_crash(small: Daemon) -> 
     small.start(wait=False)
     assert small.process is not None
     assert small.process.wait(30) == 1
-    assert "is full: free some space there, then start again" in small.tail(1)
+    assert "free some space and start the daemon again" in small.tail(1)
     filler.unlink()
     small.start()
     assert _state(small, "ends")["Status"] == "exited"

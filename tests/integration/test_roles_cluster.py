@@ -43,7 +43,10 @@ def _event_stream(host: Host, token: str) -> Iterator[subprocess.Popen[str]]:
     """Stream the host's events with `token`, and yield the client process."""
     before = json.loads(host.docker("info", "-f", "json"))["NEventsListener"]
     with subprocess.Popen(_curl_command(host, token, "/events"), stdout=subprocess.PIPE, text=True) as client:
-        until(lambda: json.loads(host.docker("info", "-f", "json"))["NEventsListener"] > before, "it listens")
+        until(
+            lambda: json.loads(host.docker("info", "-f", "json"))["NEventsListener"] > before,
+            "the event stream is open",
+        )
         yield client
         client.kill()
 
@@ -51,7 +54,7 @@ def _event_stream(host: Host, token: str) -> Iterator[subprocess.Popen[str]]:
 def test_removed_user_is_disconnected_from_all_managers(cluster: ClusterLab) -> None:
     first, *others = cluster.managers
     token = first.shoal("user", "create", "anna", "--role", "view", "--token").strip()
-    until(lambda: {_status(host, token) for host in cluster.managers} == {"200"}, "all managers know her")
+    until(lambda: {_status(host, token) for host in cluster.managers} == {"200"}, "all managers accept the token")
     with (
         _event_stream(first, token) as one,
         _event_stream(others[0], token) as two,
@@ -65,7 +68,7 @@ def test_removed_user_is_disconnected_from_all_managers(cluster: ClusterLab) -> 
 
 def test_ticket_is_single_use_across_all_managers(cluster: ClusterLab) -> None:
     token = cluster.managers[0].shoal("user", "create", "carl", "--role", "view", "--token").strip()
-    until(lambda: {_status(host, token) for host in cluster.managers} == {"200"}, "all managers know him")
+    until(lambda: {_status(host, token) for host in cluster.managers} == {"200"}, "all managers accept the token")
     for maker, *others in permutations(cluster.managers):
         asked = _curl_command(maker, token, "/dashboard/ticket?for=/info", "-X", "POST")
         ticket = json.loads(subprocess.run(asked, capture_output=True, text=True, check=True).stdout.splitlines()[0])
@@ -80,7 +83,9 @@ def test_stack_users_reach_only_their_own_containers_on_other_nodes(cluster: Clu
     for stack in ("shop", "blog"):
         first.docker(*create, "--name", f"{stack}_web", "-l", f"{STACK_LABEL}={stack}", "busybox", "sleep", "1000")
         cluster.cluster.until_running(f"{stack}_web", 3)
-    own, theirs = (until(lambda: service_containers(other, f"{stack}_web"), "it runs")[0] for stack in ("shop", "blog"))  # noqa: B023
+    own, theirs = (
+        until(lambda: service_containers(other, f"{stack}_web"), "the task is running")[0] for stack in ("shop", "blog")
+    )  # noqa: B023
 
     def request_as_dora(path: str, body: str = "{}") -> tuple[str, str]:
         """Send a request to the first node as dora."""
@@ -94,7 +99,7 @@ def test_stack_users_reach_only_their_own_containers_on_other_nodes(cluster: Clu
     assert "hello" in request_as_dora(f"/exec/{made}/start", '{"Tty": true}')[1]
     assert request_as_dora(f"/containers/{own}/json", "")[0] == "200"
     assert (
-        "privileged exec is not for"
+        "is not allowed to run a privileged exec"
         in request_as_dora(f"/containers/{own}/exec", '{"Cmd": ["id"], "Privileged": true}')[1]
     )
     for way, body in (("exec", wish), ("resize", "{}"), ("json", ""), ("logs", ""), ("archive", "")):
@@ -107,14 +112,14 @@ def test_stack_users_reach_only_their_own_containers_on_other_nodes(cluster: Clu
 def test_partitioned_manager_rejects_all_users(cluster: ClusterLab) -> None:
     first, _, last = cluster.managers
     token = first.shoal("user", "create", "bert", "--role", "view", "--token").strip()
-    until(lambda: _status(last, token) == "200", "it knows him")
+    until(lambda: _status(last, token) == "200", "the manager accepts the token")
     with _event_stream(last, token) as client:
         cluster.cut(last.name)
         try:
             client.wait(60)
-            until(lambda: _status(last, token) == "503", "he is refused")
+            until(lambda: _status(last, token) == "503", "the partitioned manager rejects the user")
             assert _status(first, token) == "200"
             first.shoal("user", "rm", "bert")
         finally:
             cluster.heal()
-    until(lambda: _status(last, token) == "401", "it has heard that he was removed")
+    until(lambda: _status(last, token) == "401", "the manager has learned of the user's removal")

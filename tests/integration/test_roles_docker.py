@@ -47,7 +47,7 @@ secrets: {key: {file: ./key}}
 
 
 class NodeWithUsers:
-    """A node and its users' CLI configurations, which are stored in `folder`."""
+    """A node and its users' CLI configurations, which are stored in `directory`."""
 
     def __init__(self, host: Daemon, folder: Path) -> None:
         self.host = host
@@ -122,7 +122,7 @@ def shared_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeWithUs
         yield made
         for stack in ("shop", "blog"):
             host.docker("stack", "rm", stack, check=False)
-        until(lambda: not host.docker("ps", "-aq").strip(), "no container is left")
+        until(lambda: not host.docker("ps", "-aq").strip(), "all containers are removed")
 
 
 @pytest.fixture
@@ -134,7 +134,7 @@ def site(shared_site: NodeWithUsers) -> Iterator[NodeWithUsers]:
         host.ask(f"/services/{name}", "DELETE")
     until(
         lambda: all(one["Names"][0].startswith("/blog_web.") for one in host.ask("/containers/json", all="1")),
-        "only the containers of blog are left",
+        "only the containers of blog remain",
     )
 
 
@@ -142,7 +142,9 @@ def test_an_imported_context_deploys_and_manages_its_stack(site: NodeWithUsers) 
     site.docker("alice", "stack", "deploy", "--detach=false", "-c", "compose.yaml", "shop")
     assert site.docker("alice", "stack", "ls", "--format", "{{.Name}}").split() == ["shop"]
     assert site.docker("alice", "service", "ls", "--format", "{{.Name}}").split() == ["shop_web"]
-    assert "hello" in until(lambda: site.docker("alice", "service", "logs", "--raw", "shop_web"), "it says hello")
+    assert "hello" in until(
+        lambda: site.docker("alice", "service", "logs", "--raw", "shop_web"), "the service has logged"
+    )
     (container,) = site.docker("alice", "ps", "-q").split()
     assert site.docker("alice", "exec", container, "cat", "/run/secrets/key") == "secret"
     site.docker("alice", "service", "scale", "shop_web=2")
@@ -165,12 +167,12 @@ def test_an_imported_context_deploys_and_manages_its_stack(site: NodeWithUsers) 
 @pytest.mark.parametrize(
     ("command", "sentence"),
     [
-        ("run busybox true", "has the role deploy"),
-        ("service create --name shop_x busybox true", "belongs to no stack"),
+        ("run busybox true", "(role deploy) is not allowed to"),
+        ("service create --name shop_x busybox true", "does not belong to a stack"),
         ("service create --name shop_x -l com.docker.stack.namespace=blog busybox true", "belongs to stack blog"),
         (
             "service create --name shop_x -l com.docker.stack.namespace=shop --mount type=bind,src=/etc,dst=/x busybox",
-            "may not mount /etc",
+            "is not allowed to mount /etc",
         ),
         (
             "service create --name shop_x -l com.docker.stack.namespace=shop --cap-add SYS_ADMIN busybox",
@@ -178,19 +180,19 @@ def test_an_imported_context_deploys_and_manages_its_stack(site: NodeWithUsers) 
         ),
         (
             "service create --name shop_x -l com.docker.stack.namespace=shop --network host busybox",
-            "may not use network host",
+            "is not allowed to use network host",
         ),
         (
             "service create --name shop_x -l com.docker.stack.namespace=shop --mount src=blog_data,dst=/x busybox",
-            "may not use volume blog_data",
+            "is not allowed to use volume blog_data",
         ),
-        ("secret create shop_x key", "belongs to no stack"),
-        ("network create x", "not for the role deploy"),
-        ("network create -d overlay x", "is not called as a stack of yours"),
-        ("node update --availability drain self", "has the role deploy"),
-        ("swarm leave --force", "has the role deploy"),
-        ("swarm join-token worker", "has the role deploy"),
-        ("volume ls", "has the role deploy"),
+        ("secret create shop_x key", "does not belong to a stack"),
+        ("network create x", "role deploy is not allowed to create node-local network"),
+        ("network create -d overlay x", "must be named STACK_NAME"),
+        ("node update --availability drain self", "(role deploy) is not allowed to"),
+        ("swarm leave --force", "(role deploy) is not allowed to"),
+        ("swarm join-token worker", "(role deploy) is not allowed to"),
+        ("volume ls", "(role deploy) is not allowed to"),
         ("stack deploy -c compose.yaml blog", "blog"),
     ],
 )
@@ -204,14 +206,16 @@ def test_view_role_is_read_only_and_sees_redacted_secrets(site: NodeWithUsers) -
     flags = ("-e", "PASSWORD=hunter2", "--stop-signal", "KILL")
     site.host.docker("service", "create", "--detach", "--name", "seen", *flags, "busybox", "sleep", "1000")
     try:
-        container = until(lambda: site.docker("vera", "ps", "-q", "--filter", "name=seen").strip(), "it runs")
+        container = until(
+            lambda: site.docker("vera", "ps", "-q", "--filter", "name=seen").strip(), "the task is running"
+        )
         for command in (("service", "inspect", "seen"), ("inspect", container)):
             shown = site.docker("vera", *command)
             assert "PASSWORD=***" in shown
             assert "hunter2" not in shown
         site.docker("vera", "service", "ps", "seen")
-        assert "has the role view" in site.refused("vera", "exec", container, "env")
-        assert "has the role view" in site.refused("vera", "service", "rm", "seen")
+        assert "(role view) is not allowed to" in site.refused("vera", "exec", container, "env")
+        assert "(role view) is not allowed to" in site.refused("vera", "service", "rm", "seen")
     finally:
         site.host.docker("service", "rm", "seen")
 
@@ -228,13 +232,15 @@ def test_deploy_role_cannot_exec_in_container_with_admin_only_mount(site: NodeWi
     )
     site.host.docker("service", "create", "--detach", "--name", "shop_more", *flags, "busybox", "sleep", "1000")
     token = site.shoal("user", "create", "dora", "--role", "deploy", "--stack", "shop", "--token").strip()
-    container = until(lambda: site.docker("alice", "ps", "-q", "--filter", "name=shop_more").strip(), "it runs")
+    container = until(
+        lambda: site.docker("alice", "ps", "-q", "--filter", "name=shop_more").strip(), "the task is running"
+    )
     body = {"Cmd": ["cat", "/host/passwd"], "AttachStdout": True}
     made = site.host.ask(f"/containers/{container}/exec", "POST", body=body)
     for path in (f"containers/{container}/exec", f"exec/{made['Id']}/start"):
         account = ("-k", "-H", f"Authorization: Bearer {token}", "-H", "Content-Type: application/json")
         said = site.run("curl", "-s", *account, "-d", '{"Cmd": ["true"]}', f"https://127.0.0.1:2376/{path}").stdout
-        assert "so only an admin may enter it" in said
+        assert "so access to it requires the admin role" in said
     site.host.docker("service", "rm", "shop_more")
 
 
@@ -246,13 +252,13 @@ def test_revoking_one_token_keeps_the_others_valid(site: NodeWithUsers) -> None:
         account = ("-H", f"Authorization: Bearer {token}", "-o", "none", "-w", "%{http_code}")
         return site.run("curl", "-sk", *account, "https://127.0.0.1:2376/info").stdout
 
-    until(lambda: [status(first), status(second)] == ["200", "200"], "both are known")
+    until(lambda: [status(first), status(second)] == ["200", "200"], "both tokens are accepted")
     table = site.shoal("user", "tokens", "nina", "--format", "{{.Name}}|{{.Kind}}|{{.UsedAt}}")
     assert table.splitlines()[1].startswith("night run|token|")
-    until(lambda: "never" not in site.shoal("user", "tokens", "nina"), "their uses are noted")
+    until(lambda: "never" not in site.shoal("user", "tokens", "nina"), "the last use of both tokens is recorded")
     id = site.shoal("user", "tokens", "nina", "-q").split()[1]
     assert site.shoal("user", "tokens", "nina", "--revoke", id).strip() == id
-    until(lambda: status(second) == "401", "it is out")
+    until(lambda: status(second) == "401", "the revoked token is rejected")
     assert status(first) == "200"
 
 
@@ -275,14 +281,14 @@ def test_user_token_works_as_registry_password(site: NodeWithUsers) -> None:
     assert json.loads(registry_request("alice", "_catalog")[1]) == {"repositories": ["base", "shop/web"]}
     assert len(json.loads(registry_request("vera", "_catalog")[1])["repositories"]) == 4
     assert registry_request("alice", "shop/web/manifests/latest")[0] == "200"
-    assert "its stacks' repositories only" in registry_request("alice", "blog/web/manifests/latest")[1]
+    assert "only allows access to the repositories" in registry_request("alice", "blog/web/manifests/latest")[1]
     for way in ("manifests/latest", "tags/list", f"blobs/sha256:{'0' * 64}", "referrers/sha256:x"):
         there, nothing = (registry_request("alice", f"{name}/{way}") for name in ("shop-eu-web", "shop-eu-w3b"))
         assert there == (nothing[0], nothing[1].replace("w3b", "web")), way
     assert registry_request("alice", "shop-eu-web/manifests/latest")[0] == "404"
     assert registry_request("alice", "shop/web/blobs/uploads/", "POST")[0] == "202"
     assert registry_request("alice", "blog/web/blobs/uploads/", "POST")[0] == "403"
-    assert "pulling only" in registry_request("vera", "shop/web/blobs/uploads/", "POST")[1]
+    assert "only allows pulling" in registry_request("vera", "shop/web/blobs/uploads/", "POST")[1]
     site.shoal("user", "rm", "eva")
 
     def inspect_distribution(image: str) -> tuple[str, str]:
@@ -297,7 +303,7 @@ def test_user_token_works_as_registry_password(site: NodeWithUsers) -> None:
     assert inspect_distribution("localhost:5000/shop/web")[0] == inspect_distribution("localhost:5000/base")[0] == "200"
     status, text = inspect_distribution("localhost:5000/blog/web")
     assert (status[0], "sha256" in text) == ("4", False)
-    assert "only admins name" in inspect_distribution("[0:0:0:0:0:0:0:1]:5000/blog/web")[1]
+    assert "only admins are allowed to use it" in inspect_distribution("[0:0:0:0:0:0:0:1]:5000/blog/web")[1]
 
 
 _STREAMING_PATHS = ("/events", "/shoal/v1/cluster/watch", "/shoal/v1/cluster/usage", "/{cluster_path}")
@@ -306,15 +312,15 @@ import asyncio, json, ssl, sys
 import aiohttp
 
 async def main(host, authority, tokens, routes):
-    found = {}
+    responses = {}
     context = ssl.create_default_context(cafile=authority)
     async with aiohttp.ClientSession(host, connector=aiohttp.TCPConnector(ssl=context)) as session:
         for role, token in tokens.items():
             for method, path, *body in routes:
                 headers = {"Authorization": token} if token else {}
-                async with session.request(method, path, headers=headers, json=body[0] if body else None) as answer:
-                    found[f"{role} {method} {path}"] = answer.status, (await answer.content.read(2000)).decode()
-    print(json.dumps(found))
+                async with session.request(method, path, headers=headers, json=body[0] if body else None) as response:
+                    responses[f"{role} {method} {path}"] = response.status, (await response.content.read(2000)).decode()
+    print(json.dumps(responses))
 
 asyncio.run(main(*json.load(sys.stdin)))
 """
@@ -346,7 +352,7 @@ def test_no_route_exposes_containers_or_networks_of_another_stack(site: NodeWith
         site.host.docker("tag", "busybox", f"localhost:5000/{stack}/web")
         site.host.docker("push", f"localhost:5000/{stack}/web")
     (container,), (own,) = (
-        until(lambda: site.docker(user, "ps", "-q", "--no-trunc").split(), "it runs")  # noqa: B023
+        until(lambda: site.docker(user, "ps", "-q", "--no-trunc").split(), "the task is running")  # noqa: B023
         for user in ("bob", "alice")
     )
     shown = site.host.ask(f"/containers/{container}/json")
@@ -415,7 +421,7 @@ def test_every_route_enforces_the_role_table(site: NodeWithUsers) -> None:
             if not role:
                 assert status == 401, (route, status, text)
                 continue
-            refused = status == 403 and (f"has the role {role}" in text or asked.startswith("HEAD"))
+            refused = status == 403 and (f"(role {role}) is not allowed to" in text or asked.startswith("HEAD"))
             assert refused is (role not in ROUTE_POLICY[route]), (role, route, status, text)
 
 

@@ -30,7 +30,11 @@ def test_task_drain_waits_for_nodes_with_delayed_updates(lab: ClusterLab) -> Non
     finally:
         lab.heal()
     failed = {text: count for text, count in answers.items() if not text.startswith("ok")}
-    late = [host.name for host, at in offsets.items() if b"though some nodes may lead" in host.log.read_bytes()[at:]]
+    late = [
+        host.name
+        for host, at in offsets.items()
+        if b"timed out waiting for nodes to apply endpoint changes" in host.log.read_bytes()[at:]
+    ]
     assert (failed, late) == ({}, [])
 
 
@@ -43,7 +47,8 @@ def test_lost_host_fails_requests_only_until_marked_down(lab: ClusterLab) -> Non
             killed = time.time()
             lost.kill()
             lab.cluster.until(
-                lambda: [n.status for n in lab.cluster.nodes() if n.host == "worker2"] == ["Down"], "it is known"
+                lambda: [n.status for n in lab.cluster.nodes() if n.host == "worker2"] == ["Down"],
+                "the node is marked down",
             )
             known = time.time()
             running.until(running.count + 400)

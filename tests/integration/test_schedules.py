@@ -20,7 +20,7 @@ def task_states(services: Services) -> list[str]:
 
 def create_job(services: Services, *flags: str) -> None:
     made = services.daemon.shoal(
-        "service", "create", "-d", "--no-resolve-image", "--name", "job", *flags, "busybox:latest", "echo", "by itself"
+        "service", "create", "-d", "--no-resolve-image", "--name", "job", *flags, "busybox:latest", "echo", "job output"
     )
     assert made.returncode == 0, made.stderr
 
@@ -29,15 +29,15 @@ def test_scheduled_runs_start_and_keep_their_logs(services: Services) -> None:
     create_job(services, "--schedule", "*/2 * * * * *", "--overlap", "forbid")
     until(lambda: [run["State"] for run in job_runs(services, "job")].count("complete") >= 2, "two runs are complete")
     services.daemon.shoal("service", "update", "-d", "--schedule", LEAP_DAY_SCHEDULE, "job")
-    until(lambda: all(run["State"] != "running" for run in job_runs(services, "job")), "no run goes on")
+    until(lambda: all(run["State"] != "running" for run in job_runs(services, "job")), "no run is in progress")
     newest = next(run for run in reversed(job_runs(services, "job")) if run["State"] == "complete")
     said = services.daemon.shoal("service", "logs", "--raw", "--run", str(newest["Number"]), "job")
-    assert (said.returncode, said.stdout) == (0, "by itself\n")
+    assert (said.returncode, said.stdout) == (0, "job output\n")
 
 
 def test_on_demand_run_returns_output_and_exit_code(services: Services) -> None:
     create_job(services, "--schedule", LEAP_DAY_SCHEDULE, "--timezone", "Europe/Berlin")
-    assert services.daemon.shoal("service", "run", "job").stdout == "by itself\n"
+    assert services.daemon.shoal("service", "run", "job").stdout == "job output\n"
     said = services.daemon.shoal("service", "run", "job", "sh", "-c", "echo now; exit 3")
     assert (said.returncode, said.stdout) == (3, "now\n")
     listed = services.daemon.shoal("service", "history", "--format", "{{.Run}} {{.State}} {{.ExitCode}}", "job")
@@ -49,10 +49,10 @@ def test_on_demand_run_returns_output_and_exit_code(services: Services) -> None:
 def test_daemon_restart_neither_loses_nor_duplicates_run(services: Services) -> None:
     create_job(services, "--schedule", LEAP_DAY_SCHEDULE)
     assert services.daemon.shoal("service", "run", "-d", "job", "sleep", "1000").stdout == "1\n"
-    until(lambda: task_states(services) == ["running"], "the run has its task")
+    until(lambda: task_states(services) == ["running"], "the run's task is running")
     before = [task["ID"] for task in services.tasks("job")]
     services.daemon.kill()
     services.daemon.start()
-    until(lambda: task_states(services) == ["running"], "its task runs on")
+    until(lambda: task_states(services) == ["running"], "the task is still running")
     assert [task["ID"] for task in services.tasks("job")] == before
     assert [run["State"] for run in job_runs(services, "job")] == ["running"]

@@ -132,7 +132,7 @@ def test_secrets_never_leak_to_disk_logs_or_api(
         patterns.write_text("\n".join(form for value in values for form in encoded_forms(value)))
         for name, text in shown.items():
             assert [value for value in patterns.read_text().split() if value in text] == [], name
-        assert _grep_patterns(tmp_path, patterns), "it finds what is there"
+        assert _grep_patterns(tmp_path, patterns), "the search finds secrets that are present"
         assert not _grep_patterns(shoald.root, patterns)
         assert not _grep_patterns(tmp_path / "backup", patterns)
         services.remove_all()
@@ -152,13 +152,13 @@ def test_build_secret_stays_in_memory_while_in_use(shoald: Daemon, tmp_path: Pat
     command = [sys.executable, "-m", "shoal", "-H", shoald.url, "build", "--secret", f"id=a,src={tmp_path}/value"]
     with subprocess.Popen([*command, str(context)], cwd=REPO, stderr=subprocess.DEVNULL) as building:
         try:
-            until(lambda: "\nsleep 98765\n" in run("ps", "-eo", "args"), "the step runs")
+            until(lambda: "\nsleep 98765\n" in run("ps", "-eo", "args"), "the build step is running")
             assert _grep_patterns(shoald.state, tmp_path / "value")
             assert not _grep_patterns(shoald.root, tmp_path / "value")
             assert secret_marker("build") not in run("ps", "-eo", "args")
         finally:
             building.terminate()
-    until(lambda: "\nsleep 98765\n" not in run("ps", "-eo", "args"), "the step has ended")
+    until(lambda: "\nsleep 98765\n" not in run("ps", "-eo", "args"), "the build step has stopped")
 
 
 def _use_secrets(shoald: Daemon, services: Services, folder: Path) -> list[str]:
@@ -215,7 +215,10 @@ def _fetch_with_credentials(shoald: Daemon, folder: Path) -> list[str]:
         return f"http://me:{secret_marker(place)}@127.0.0.1:{port}"
 
     shoald.docker("run", "-d", "--name", "server", "--network", "host", "busybox", "sh", "-c", FILE_SERVER_SCRIPT)
-    until(lambda: run(*shoald.inside("curl", "-s", "http://127.0.0.1:8099/file"), check=False) == "x\n", "it serves")
+    until(
+        lambda: run(*shoald.inside("curl", "-s", "http://127.0.0.1:8099/file"), check=False) == "x\n",
+        "the file server responds",
+    )
     proxy = ("--build-arg", f"HTTP_PROXY={url_with_credentials('proxy')}")
     (folder / "Dockerfile").write_text(
         f'FROM busybox\nADD {url_with_credentials("add")}/file /file\nRUN [ -n "$HTTP_PROXY" ]\n'
@@ -225,7 +228,7 @@ def _fetch_with_credentials(shoald: Daemon, folder: Path) -> list[str]:
     (folder / "token").write_text(secret_marker("git-token"))
     (folder / "Dockerfile").write_text("FROM busybox\nADD http://127.0.0.1:8099/x.git /x\n")
     lost = shoald.shoal("build", "--secret", f"id=GIT_AUTH_TOKEN,src={folder}/token", str(folder))
-    assert "fetching http://127.0.0.1:8099/x.git failed" in lost.stderr
+    assert "failed to fetch http://127.0.0.1:8099/x.git" in lost.stderr
     imported = shoald.docker("import", f"{url_with_credentials('import')}/x.tar", "imported")
     away = shoald.docker_result("import", f"{url_with_credentials('import', 1)}/x.tar")
     assert away.returncode == 1
@@ -251,7 +254,9 @@ def _deploy_with_secrets(shoald: Daemon, services: Services, folder: Path) -> li
     done = [shoald.shoal("up", "-d", "-f", str(project / "compose.yaml"), *more) for more in ((), ("--json",))]
     assert [one.returncode for one in done] == [0, 0], done
     (task,) = services.until_running("shop_app", 1)
-    assert "@sha256:" in task["Spec"]["ContainerSpec"]["Image"], "the node asked the registry with my account"
+    assert "@sha256:" in task["Spec"]["ContainerSpec"]["Image"], (
+        "the node resolved the image with the user's credentials"
+    )
     assert services.exec(task, "cat", "/run/secrets/one", "/run/secrets/two") == secret_marker("stack") + secret_marker(
         "stack-file"
     )
@@ -277,7 +282,7 @@ def test_container_environment_is_not_in_process_list(shoald: Daemon) -> None:
     value = secret_marker("environment")
     shoald.docker("run", "-d", "--name", "web", "-e", f"A={value}", "busybox", "sleep", "98765")
     shoald.docker("exec", "-d", "-e", f"B={value}", "web", "sleep", "98764")
-    until(lambda: "\nsleep 98764\n" in run("ps", "-eo", "args"), "both run")
+    until(lambda: "\nsleep 98764\n" in run("ps", "-eo", "args"), "both processes are running")
     assert value not in run("ps", "-eo", "args")
     shoald.docker("rm", "-f", "web")
 
@@ -290,7 +295,9 @@ def test_cluster_key_rotation_keeps_secrets_and_join_tokens(shoald: Daemon) -> N
 
     shoald.docker("swarm", "init", "--autolock", "--advertise-addr", shoald.address)
     shoald.docker("swarm", "update", "--autolock=false")
-    until(lambda: json.loads((shoald.root / "swarm" / "identity.json").read_bytes()).get("keys"), "nothing is locked")
+    until(
+        lambda: json.loads((shoald.root / "swarm" / "identity.json").read_bytes()).get("keys"), "autolock is disabled"
+    )
     shoald.docker("secret", "create", "kept", "-", stdin="hush")
     before, _ = stored_keys()
     tokens = json.loads(shoald.curl("/swarm"))["JoinTokens"]

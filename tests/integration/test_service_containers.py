@@ -41,8 +41,8 @@ def test_container_name_resolves_and_passes_to_replacement_task(services: Servic
     [web] = services.until_running("web", 1)
     assert services.resolve(web, "database") == services.resolve(web, "db") != set()
     assert services.resolve(web, "db") <= services.resolve(web, "my-db")
-    assert services.resolve(first, "database") == set(), "a link is for the tasks alone that have it"
-    assert services.containers("db")[0]["Names"] == ["/my-db"], "another service does not take it away"
+    assert services.resolve(first, "database") == set(), "a link resolves only in the tasks that declare it"
+    assert services.containers("db")[0]["Names"] == ["/my-db"], "another service cannot take over the name"
     services.update("db", "--force")
     [second] = services.until_running("db", 1, lambda task: task["ID"] != first["ID"])
     shown = services.daemon.docker("inspect", "--format", "{{.ID}}", "my-db").strip()
@@ -64,9 +64,9 @@ def test_service_waits_for_healthy_dependency(services: Services) -> None:
     services.create_of({}, Name="web", DependsOn=needs)
     check = {"Test": ["CMD", "test", "-e", "/tmp/up"], "Interval": 100_000_000, "Retries": 1000}
     services.create_of({"Healthcheck": check}, Name="db")
-    [db] = until(lambda: services.containers("db"), "the container of db runs")
+    [db] = until(lambda: services.containers("db"), "the container of db is running")
     until(lambda: services.tasks("web")[0]["Status"]["State"] == "ready", "the task of web is prepared")
-    assert "waits for db to be healthy" in services.daemon.docker("service", "ps", "--no-trunc", "web")
+    assert "waiting for db to be healthy" in services.daemon.docker("service", "ps", "--no-trunc", "web")
     services.daemon.docker("exec", db["Id"], "touch", "/tmp/up")
     services.until_running("web", 1)
 
@@ -96,7 +96,10 @@ def test_post_start_and_pre_stop_hooks_run(services: Services) -> None:
 
 def test_failed_post_start_hook_fails_task(services: Services) -> None:
     services.create_of({"PostStart": [{"Command": ["sh", "-c", "echo no licence; exit 3"]}]}, Name="app")
-    task = until(lambda: next((t for t in services.tasks("app") if t["Status"]["State"] == "failed"), None), "it fails")
+    task = until(
+        lambda: next((t for t in services.tasks("app") if t["Status"]["State"] == "failed"), None),
+        "the task has failed",
+    )
     assert task is not None
     assert task["Status"]["Err"] == (
         "post_start command 'sh -c echo no licence; exit 3' exited with status 3: no licence"
@@ -121,13 +124,16 @@ def test_hooks_run_on_container_restart(services: Services) -> None:
     services.exec(task, "touch", "/busy")
     for command in ("restart", "stop"):
         refused = services.daemon.docker_result(command, id)
-        assert "not stopped: pre_stop command" in refused.stderr
+        assert "cannot stop container: pre_stop command" in refused.stderr
     services.exec(task, "rm", "/busy")
     services.daemon.docker("restart", id)
     assert services.exec(task, "cat", "/log") == "started\n" + "stopping\nstarted\n" * 2
     assert [one["ID"] for one in services.running("app")] == [task["ID"]]
     services.daemon.docker("stop", id)
-    until(lambda: [one["ID"] for one in services.running("app")] not in ([], [task["ID"]]), "another task follows")
+    until(
+        lambda: [one["ID"] for one in services.running("app")] not in ([], [task["ID"]]),
+        "a replacement task is running",
+    )
     assert services.daemon.docker("cp", f"{id}:/log", "-").count("stopping") == 3
     assert "`shoal start app`" in services.daemon.docker_result("start", id).stderr
 
@@ -138,17 +144,17 @@ def test_failed_pre_stop_hook_postpones_stop(services: Services) -> None:
     [task] = services.until_running("app", 1)
     services.daemon.docker("service", "rm", "app")
     container = task["Status"]["ContainerStatus"]["ContainerID"]
-    until(lambda: "not stopped yet" in services.daemon.tail(200), "the stop is put off")
+    until(lambda: "container stop postponed" in services.daemon.tail(200), "the stop is postponed")
     assert services.daemon.docker("inspect", "--format", "{{.State.Running}}", container).strip() == "true"
     services.daemon.docker("exec", container, "touch", "/tmp/idle")
-    until(lambda: not services.containers("app", all=True), "it is stopped by the next try")
+    until(lambda: not services.containers("app", all=True), "the next attempt stops the container")
 
 
 def test_daemon_crash_during_post_start_hook_fails_task(services: Services) -> None:
     services.create_of({"PostStart": [{"Command": ["sleep", "1000"]}]}, Name="app")
-    [container] = until(lambda: services.containers("app"), "the container runs")
+    [container] = until(lambda: services.containers("app"), "the container is running")
     services.daemon.kill()
     services.daemon.start()
-    reason = "the daemon ended before the post_start commands were through"
+    reason = "the post_start hooks were interrupted by a daemon restart"
     until(lambda: [t for t in services.tasks("app") if t["Status"].get("Err") == reason], "the task has failed")
     until(lambda: container["Id"] not in [c["Id"] for c in services.containers("app")], "its container is stopped")

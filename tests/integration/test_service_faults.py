@@ -21,7 +21,7 @@ def test_killed_manager_restarts_without_disturbing_running_tasks(services: Serv
     assert killed
     os.kill(killed, signal.SIGKILL)
     os.kill(before[0]["Status"]["ContainerStatus"]["PID"], signal.SIGKILL)
-    until(lambda: services.daemon.docker_result("service", "ls").returncode == 0, "a manager answers again")
+    until(lambda: services.daemon.docker_result("service", "ls").returncode == 0, "a manager responds again")
     after = services.until_running("web", 3, lambda task: task["ID"] != before[0]["ID"])
     assert services.daemon.manager() not in (None, killed)
     assert {task["ID"] for task in before[1:]} <= {task["ID"] for task in after}
@@ -47,7 +47,7 @@ def test_service_removal_completes_after_daemon_crash(services: Services) -> Non
     services.daemon.docker("service", "rm", "web")
     services.daemon.kill()
     services.daemon.start()
-    until(lambda: not services.containers("web", all=True), "the containers are gone")
+    until(lambda: not services.containers("web", all=True), "the containers are removed")
 
 
 def test_drained_node_stops_tasks_and_runs_them_when_reactivated(services: Services) -> None:
@@ -66,13 +66,15 @@ def test_task_ignoring_stop_signal_is_killed_after_grace_period(services: Servic
     [task] = services.until_running("web", 1)
     services.daemon.docker("service", "scale", "--detach", "web=0")
     until(
-        lambda: not Path(f"/proc/{task['Status']['ContainerStatus']['PID']}").exists(), "the task is dead", timeout=15
+        lambda: not Path(f"/proc/{task['Status']['ContainerStatus']['PID']}").exists(),
+        "the task's process has exited",
+        timeout=15,
     )
 
 
 def test_crash_loop_runs_one_attempt_at_a_time(services: Services) -> None:
     services.create("bad", "--restart-delay", "400ms", command=("false",))
-    until(lambda: len(services.tasks("bad")) >= 3, "three tries")
+    until(lambda: len(services.tasks("bad")) >= 3, "three attempts")
     ends = sorted(task["Status"]["Timestamp"] for task in services.tasks("bad") if task["Status"]["State"] == "failed")
     begins = sorted(task["CreatedAt"] for task in services.tasks("bad"))
     assert len(begins) - len(ends) <= 1
@@ -81,7 +83,8 @@ def test_crash_loop_runs_one_attempt_at_a_time(services: Services) -> None:
 def test_missing_command_fails_task_with_clear_error(services: Services) -> None:
     services.create("bad", "--restart-condition", "none", command=("/no/such/program",))
     task = until(
-        lambda: next((t for t in services.tasks("bad") if t["Status"]["State"] == "failed"), None), "it failed"
+        lambda: next((t for t in services.tasks("bad") if t["Status"]["State"] == "failed"), None),
+        "the task has failed",
     )
     assert "starting container failed" in task["Status"]["Err"]
     assert "/no/such/program" in task["Status"]["Err"]
@@ -91,7 +94,8 @@ def test_task_over_memory_limit_reports_out_of_memory(services: Services) -> Non
     eat = ("sh", "-c", "tail /dev/zero")
     services.create("fat", "--limit-memory", "16m", "--restart-condition", "none", command=eat)
     task = until(
-        lambda: next((t for t in services.tasks("fat") if t["Status"]["State"] == "failed"), None), "it failed"
+        lambda: next((t for t in services.tasks("fat") if t["Status"]["State"] == "failed"), None),
+        "the task has failed",
     )
     assert task["Status"]["Err"] == "task: non-zero exit (137): out of memory"
 
@@ -131,4 +135,4 @@ def test_log_follow_continues_with_replacement_task(services: Services) -> None:
     with services.client("service", "logs", "--follow", "--raw", "talk") as shown:
         until(lambda: shown() == "hello\n", "the first task's line")
         os.kill(first["Status"]["ContainerStatus"]["PID"], signal.SIGKILL)
-        until(lambda: shown() == "hello\nhello\n", "its successor's line")
+        until(lambda: shown() == "hello\nhello\n", "the replacement task's line")

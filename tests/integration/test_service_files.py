@@ -56,7 +56,7 @@ def test_secrets_are_not_written_to_disk_or_returned_by_api(services: Services) 
         assert [path for path in session.rglob("*") if path.is_file() and b"do-not-write-me" in path.read_bytes()] == []
         mounts = [point for point in services.daemon.snapshot().mounts if f"/tasks/{task['ID']}" in point]
         assert len(mounts) >= 1
-    until(lambda: not list((services.daemon.state / "tasks").iterdir()), "the task's files are gone")
+    until(lambda: not list((services.daemon.state / "tasks").iterdir()), "the task's files are removed")
     docker("secret", "rm", "deep")
 
 

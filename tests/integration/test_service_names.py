@@ -60,12 +60,13 @@ def test_a_restart_keeps_the_containers(shoald: Daemon, shop: Path) -> None:
     assert shoal_output(shoald, "restart", "shop_web") == "shop_web\n"
     assert shoal_output(shoald, "ps", "-q", "shop_web") == before
     until(
-        lambda: shoal_output(shoald, "exec", "shop_web", "cat", "/count") == "begun\nbegun\n", "the program began again"
+        lambda: shoal_output(shoald, "exec", "shop_web", "cat", "/count") == "begun\nbegun\n",
+        "the process has restarted",
     )
     shoal_output(shoald, "restart", "shop_db")
     until(
         lambda: shoal_output(shoald, "exec", "shop_web", "cat", "/count") == "begun\n" * 3,
-        "it follows what it depends on",
+        "the service restarts with its dependency",
     )
 
 
@@ -87,6 +88,9 @@ def test_single_task_can_be_stopped_and_started(shoald: Daemon, shop: Path) -> N
     done = shoald.shoal("stop", "shop_db.1")
     assert (done.returncode, done.stdout) == (0, "shop_db.1\n")
     assert "`shoal stop shop_db` stops the service" in done.stderr
-    until(lambda: replica_counts(shoald)["shop_db"].startswith("0/"), "it has ended, as the file wants no restart")
+    until(
+        lambda: replica_counts(shoald)["shop_db"].startswith("0/"),
+        "the task has stopped and, without a restart policy, is not replaced",
+    )
     shoal_output(shoald, "start", "shop_db.1")
     assert replica_counts(shoald)["shop_db"] == "1/1"

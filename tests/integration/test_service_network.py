@@ -23,7 +23,7 @@ def test_a_published_port_is_balanced_over_all_tasks(services: Services) -> None
     ):
         tasks = services.until_running("web", 3)
         names = {f"web-{task['Slot']}" for task in tasks}
-        until(lambda: set(count_responses(services, 8081, 6)) == names, "all three tasks answer, and nobody else")
+        until(lambda: set(count_responses(services, 8081, 6)) == names, "exactly the three tasks respond")
         by_address = count_responses(services, 8081, 30, services.daemon.address)
         assert set(by_address) == names
         assert min(by_address.values()) >= 3
@@ -38,7 +38,7 @@ def test_published_port_is_reachable_from_outside(services: Services) -> None:
         command = ["nsenter", f"--net=/run/netns/{daemon.outside}", "--", "curl", "-sS", "--max-time", "3", url]
         until(
             lambda: subprocess.run(command, capture_output=True, check=False).returncode == 0,
-            "the outside gets an answer",
+            "an external client gets a response",
         )
 
 
@@ -47,7 +47,7 @@ def test_auto_assigned_port_is_reported_and_reachable(services: Services) -> Non
         services.until_running("web", 1)
         port = services.inspect("web")["Endpoint"]["Ports"][0]["PublishedPort"]
         assert 30000 <= port <= 32767
-        until(lambda: services.fetch(port), "the chosen port answers")
+        until(lambda: services.fetch(port), "the assigned port responds")
 
 
 def test_port_used_by_another_service_is_rejected(services: Services) -> None:
@@ -73,7 +73,7 @@ def test_rolling_update_drops_no_requests(services: Services) -> None:
     health = ("--health-cmd", "wget -qO- http://127.0.0.1/", "--health-interval", "100ms", "--stop-signal", "TERM")
     with services.service("web", *options, *health, "--env", "V=1", command=GRACEFUL_WEB_COMMAND):
         services.until_running("web", 2)
-        until(lambda: services.fetch(8084), "the service answers")
+        until(lambda: services.fetch(8084), "the service responds")
         with continuous_requests(services.daemon, 8084) as visit:
             for version in ("2", "3"):
                 services.update("web", "--env-add", f"V={version}")
@@ -87,7 +87,7 @@ def test_rolling_update_drops_no_requests(services: Services) -> None:
 def test_host_mode_port_is_reachable_and_reported_on_task(services: Services) -> None:
     with services.service("web", "--publish", "mode=host,target=80,published=8085", command=WEB):
         [task] = services.until_running("web", 1)
-        until(lambda: services.fetch(8085), "the host's port answers")
+        until(lambda: services.fetch(8085), "the host port responds")
         [port] = task["Status"]["PortStatus"]["Ports"]
         assert (port["TargetPort"], port["PublishedPort"], port["PublishMode"]) == (80, 8085, "host")
 
@@ -108,12 +108,12 @@ def test_services_resolve_each_other_on_shared_network(services: Services) -> No
         assert services.resolve(app, "db") == {vip}
         addresses = {task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0] for task in backends}
         assert services.resolve(app, "tasks.db") == addresses
-        until(lambda: len(services.resolve(backends[0], "front")) == 1, "the alias of app leads to its VIP")
+        until(lambda: len(services.resolve(backends[0], "front")) == 1, "the alias of app resolves to its VIP")
 
         def all_tasks_respond() -> bool:
             return {services.exec(app, "wget", "-qO-", f"http://{vip}/").strip() for _ in range(6)} == names
 
-        until(all_tasks_respond, "the VIP of db leads to both tasks")
+        until(all_tasks_respond, "the VIP of db routes to both tasks")
     services.daemon.docker("network", "rm", "mesh")
 
 
@@ -132,5 +132,6 @@ def test_service_runs_on_host_network(services: Services) -> None:
         services.until_running("web", 1)
         command = services.daemon.inside("curl", "-sS", "http://127.0.0.1:8086/passwd")
         until(
-            lambda: "root" in subprocess.run(command, capture_output=True, text=True, check=False).stdout, "it answers"
+            lambda: "root" in subprocess.run(command, capture_output=True, text=True, check=False).stdout,
+            "the service responds",
         )

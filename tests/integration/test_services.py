@@ -29,9 +29,9 @@ def test_create_scale_and_remove(services: Services) -> None:
     services.until_running("web", 5)
     services.daemon.docker("service", "scale", "--detach", "web=1")
     services.until_running("web", 1)
-    until(lambda: len(services.containers("web")) == 1, "one container is left")
+    until(lambda: len(services.containers("web")) == 1, "one container remains")
     services.daemon.docker("service", "rm", "web")
-    until(lambda: not services.containers("web", all=True), "no container is left")
+    until(lambda: not services.containers("web", all=True), "all containers are removed")
     assert services.api.services() == []
 
 
@@ -45,8 +45,8 @@ def test_the_client_waits_for_convergence(services: Services) -> None:
 
 def test_ps_shows_history_with_errors(services: Services) -> None:
     services.create("bad", "--restart-max-attempts", "1", "--restart-condition", "any", command=("sh", "-c", "exit 3"))
-    until(lambda: len(services.tasks("bad")) == 2, "the task was tried again")
-    until(lambda: all(t["Status"]["State"] == "failed" for t in services.tasks("bad")), "both tries failed")
+    until(lambda: len(services.tasks("bad")) == 2, "the task was retried")
+    until(lambda: all(t["Status"]["State"] == "failed" for t in services.tasks("bad")), "both attempts failed")
     shown = services.daemon.docker("service", "ps", "--no-trunc", "bad")
     assert shown.count('"task: non-zero exit (3)"') == 2
     assert services.tasks("bad")[0]["Status"]["ContainerStatus"]["ExitCode"] == 3
@@ -54,7 +54,7 @@ def test_ps_shows_history_with_errors(services: Services) -> None:
 
 def test_task_error_includes_last_output(services: Services) -> None:
     services.create("bad", "--restart-condition", "none", command=("sh", "-c", "echo no such table >&2; exit 3"))
-    until(lambda: [t["Status"]["State"] for t in services.tasks("bad")] == ["failed"], "it failed")
+    until(lambda: [t["Status"]["State"] for t in services.tasks("bad")] == ["failed"], "the task has failed")
     assert services.tasks("bad")[0]["Status"]["Err"] == "task: non-zero exit (3): no such table"
 
 
@@ -72,7 +72,10 @@ def test_a_killed_container_is_replaced(services: Services) -> None:
     first = services.until_running("web", 2)
     victim = services.api.inspect_container(first[0]["Status"]["ContainerStatus"]["ContainerID"])
     os.kill(victim["State"]["Pid"], signal.SIGKILL)
-    until(lambda: first[0]["ID"] not in [t["ID"] for t in services.running("web")], "the killed task is seen")
+    until(
+        lambda: first[0]["ID"] not in [t["ID"] for t in services.running("web")],
+        "the killed task is no longer listed as running",
+    )
     second = services.until_running("web", 2)
     assert first[1]["ID"] in [task["ID"] for task in second]
     [failed] = [task for task in services.tasks("web") if task["ID"] == first[0]["ID"]]
@@ -177,7 +180,7 @@ def test_a_replicated_job_runs_to_completion(services: Services) -> None:
 def test_unmet_constraint_keeps_task_pending_with_reason(services: Services) -> None:
     services.create("picky", "--constraint", "node.labels.disk==ssd")
     task = until(
-        lambda: next((t for t in services.tasks("picky") if t["Status"].get("Err")), None), "a reason is given"
+        lambda: next((t for t in services.tasks("picky") if t["Status"].get("Err")), None), "the task has an error"
     )
     assert task["Status"]["State"] == "pending"
     assert "no suitable node" in task["Status"]["Err"]
@@ -189,8 +192,10 @@ def test_unmet_constraint_keeps_task_pending_with_reason(services: Services) -> 
 
 def test_reservation_above_node_capacity_is_not_scheduled(services: Services) -> None:
     services.create("huge", "--reserve-memory", "4096g")
-    task = until(lambda: next((t for t in services.tasks("huge") if t["Status"].get("Err")), None), "a reason is given")
-    assert "memory: wants" in task["Status"]["Err"]
+    task = until(
+        lambda: next((t for t in services.tasks("huge") if t["Status"].get("Err")), None), "the task has an error"
+    )
+    assert "insufficient memory" in task["Status"]["Err"]
 
 
 def test_templates_limits_and_hosts_reach_the_container(services: Services) -> None:
@@ -224,7 +229,10 @@ def test_templated_subpath_gives_each_slot_its_own_directory(services: Services)
     services.create_of(container, Name="parts", Mode={"Replicated": {"Replicas": 2}})
     services.until_running("parts", 2)
     read = ("run", "--rm", "-v", "parts:/v", "busybox", "cat", "/v/slots/1/name", "/v/slots/2/name")
-    until(lambda: services.daemon.docker(*read, check=False) == "db-1\ndb-2\n", "each has written to its own")
+    until(
+        lambda: services.daemon.docker(*read, check=False) == "db-1\ndb-2\n",
+        "each task has written to its own directory",
+    )
     services.remove("parts")
     services.daemon.docker("volume", "rm", "parts")
 
@@ -282,13 +290,16 @@ def test_task_container_restarts_in_place(services: Services) -> None:
     with services.client("service", "logs", "-f", "--raw", "web") as said:
         for runs in (2, 3):
             services.daemon.docker("restart", id)
-            until(lambda: said() == "run\n" * runs, "its log goes on")  # noqa: B023
+            until(lambda: said() == "run\n" * runs, "the log continues")  # noqa: B023
             until(lambda: services.exec(task, "cat", "/runs") == "run\n" * runs, "its files are kept")  # noqa: B023
     pid = int(services.daemon.docker("inspect", "--format", "{{.State.Pid}}", id))
     assert [one["Status"]["ContainerStatus"]["PID"] for one in services.running("web")] == [pid]
     services.daemon.docker("exec", id, "rm", "/bin/sh")
     assert "sh" in services.daemon.docker_result("restart", id).stderr
-    until(lambda: [one["ID"] for one in services.running("web")] not in ([], [task["ID"]]), "another task is there")
+    until(
+        lambda: [one["ID"] for one in services.running("web")] not in ([], [task["ID"]]),
+        "a replacement task is running",
+    )
     assert [one["Status"]["State"] for one in services.tasks("web") if one["ID"] == task["ID"]] == ["failed"]
     services.remove("web")
 
@@ -299,12 +310,12 @@ def test_restarted_container_stays_reachable(services: Services) -> None:
     services.create("other", "--network", "app")
     [task], [other] = services.until_running("web", 1), services.until_running("other", 1)
     services.daemon.docker("restart", "-t", "0", task["Status"]["ContainerStatus"]["ContainerID"])
-    until(lambda: services.fetch(8093), "by its published port")
+    until(lambda: services.fetch(8093), "the published port responds")
     [address] = services.resolve(other, "web")
     assert services.exec(other, "timeout", "5", "wget", "-qO-", f"http://{address}/") == services.fetch(8093)
     services.remove("web")
     services.remove("other")
-    until(lambda: services.daemon.docker_result("network", "rm", "app").returncode == 0, "the network is free")
+    until(lambda: services.daemon.docker_result("network", "rm", "app").returncode == 0, "the network can be removed")
 
 
 def test_service_can_be_removed_during_container_restart(services: Services) -> None:

@@ -28,7 +28,7 @@ MEGABYTE = 1_000_000
 @pytest.fixture(scope="module")
 def lab() -> Iterator[ClusterLab]:
     with make(3, 2, "--insecure-registries", OUTSIDE) as made:
-        until(lambda: all(peer_addresses(made.host("manager1"))), "all nodes are known to serve blobs")
+        until(lambda: all(peer_addresses(made.host("manager1"))), "all nodes have a peer address")
         yield made
 
 
@@ -126,7 +126,7 @@ def test_concurrent_pulls_fetch_each_blob_from_upstream_once(lab: ClusterLab, re
     pull(lab.host("worker1"), "more:1")
     registry.forget()
     pull(lab.host("worker2"), "more:1")
-    assert not registry.fetched(), "another node has it all"
+    assert not registry.fetched(), "all blobs come from a peer"
 
 
 def test_concurrent_pulls_succeed_after_all_hosts_remove_image(lab: ClusterLab, registry: Upstream) -> None:
@@ -146,20 +146,20 @@ def test_the_chains_second_host_dies_in_the_middle(lab: ClusterLab, registry: Up
     pulls = []
     for host in chain:
         pulls.append(start_background_pull(host, "killed:1"))
-        until(lambda host=host: partial_bytes(host) or has_image(host, "killed:1"), "it arrives")  # type: ignore[misc]
-    until(lambda: partial_bytes(second) > MEGABYTE, "the second has some of it")
+        until(lambda host=host: partial_bytes(host) or has_image(host, "killed:1"), "the download has started")  # type: ignore[misc]
+    until(lambda: partial_bytes(second) > MEGABYTE, "the second host has a partial blob")
     assert partial_bytes(second) < 12 * MEGABYTE
     second.kill()
     lab.slow("all", "all", 24_000_000)
     for host in (first, *lab.managers):
-        until(lambda host=host: has_image(host, "killed:1"), f"{host.name} has it", timeout=60)  # type: ignore[misc]
+        until(lambda host=host: has_image(host, "killed:1"), f"{host.name} has the image", timeout=60)  # type: ignore[misc]
     assert set(registry.fetched().values()) == {1}
     for process in pulls:
         process.wait(10)
     second.start()
     lab.cluster.until_ready()
-    until(lambda: not pull_error(second, "killed:1"), "it pulls again")
-    assert set(registry.fetched().values()) == {1}, "what it had and what others have is enough"
+    until(lambda: not pull_error(second, "killed:1"), "a new pull succeeds")
+    assert set(registry.fetched().values()) == {1}, "the partial download and the peers provide all data"
 
 
 @pytest.mark.usefixtures("restore_sharing")
@@ -168,13 +168,13 @@ def test_the_leader_dies_while_all_hosts_pull(lab: ClusterLab, registry: Upstrea
     lab.slow("all", "all", 24_000_000)
     with ThreadPoolExecutor(len(lab.hosts)) as pool:
         pulls = [pool.submit(pull, host, "leaderless:1") for host in lab.hosts]
-        until(lambda: sum(map(partial_bytes, lab.hosts)) > 6 * MEGABYTE, "some of it has arrived")
+        until(lambda: sum(map(partial_bytes, lab.hosts)) > 6 * MEGABYTE, "the downloads are in progress")
         lab.cluster.leader().kill_daemon("manager")
         for pulled in pulls:
             pulled.result()
     times = registry.fetched().values()
-    assert max(times) <= len(lab.hosts), "nobody fetches twice"
-    assert sum(times) < len(times) * len(lab.hosts), "once, but for who asked while nobody led for long"
+    assert max(times) <= len(lab.hosts), "no host fetches a blob twice"
+    assert sum(times) < len(times) * len(lab.hosts), "only hosts that found no leader in time fetch a blob again"
 
 
 @pytest.mark.usefixtures("restore_sharing")
@@ -184,12 +184,12 @@ def test_a_daemon_killed_in_the_middle_goes_on_where_it_was(lab: ClusterLab, reg
     pull(lab.host("manager1"), "again:1")
     host = lab.host("worker1")
     process = start_background_pull(host, "again:1")
-    until(lambda: partial_bytes(host) > MEGABYTE, "it has some of it")
+    until(lambda: partial_bytes(host) > MEGABYTE, "the host has a partial blob")
     host.kill_daemon()
     process.wait(10)
     host.start()
     lab.heal()
-    until(lambda: not pull_error(host, "again:1"), "it pulls again")
+    until(lambda: not pull_error(host, "again:1"), "a new pull succeeds")
     assert partial_bytes(host) == 0
 
 
@@ -199,8 +199,8 @@ def test_pull_by_digest_uses_peers_when_upstream_is_down(lab: ClusterLab, regist
     pull(lab.host("worker1"), "cut:1")
     registry.stop()
     try:
-        until(lambda: not pull_error(lab.host("worker2"), f"cut@{digest}"), "it comes from the other node")
-        with pytest.raises(LabError, match="cannot be reached"):
+        until(lambda: not pull_error(lab.host("worker2"), f"cut@{digest}"), "the image is pulled from a peer")
+        with pytest.raises(LabError, match="is unreachable"):
             pull(lab.host("worker2"), "cut:1")
     finally:
         registry.start()
@@ -213,7 +213,7 @@ def test_another_leader_hears_anew_who_holds_what(lab: ClusterLab, registry: Ups
     registry.forget()
     before = lab.cluster.leader()
     before.kill_daemon("manager")
-    lab.cluster.until(lambda: lab.cluster.leader() != before, "another manager leads")
+    lab.cluster.until(lambda: lab.cluster.leader() != before, "another manager is the leader")
     held = blob_directory(lab.host("worker1")) / registry.digest("led:1").removeprefix("sha256:")
     assert held.exists()
 
@@ -225,7 +225,7 @@ def test_another_leader_hears_anew_who_holds_what(lab: ClusterLab, registry: Ups
         finally:
             registry.start()
 
-    until(can_pull_from_peer, "the new leader knows it")
+    until(can_pull_from_peer, "the new leader has the blob inventory")
 
 
 def test_private_blobs_are_shared_only_after_upstream_authorization(
@@ -242,7 +242,7 @@ def test_private_blobs_are_shared_only_after_upstream_authorization(
             pull(other, name, PRIVATE_REGISTRY)
     assert not list(part_files(other))
     other.docker("--config", str(tmp_path), "pull", "--quiet", f"{PRIVATE_REGISTRY}/secret:1")
-    assert not private.fetched(), "the registry has shown that it may have it: the bytes come from the other node"
+    assert not private.fetched(), "the registry only authorizes the pull, and the data comes from a peer"
 
 
 def test_service_runs_private_image_with_forwarded_credentials(
@@ -274,7 +274,7 @@ def test_service_runs_private_image_with_forwarded_credentials(
         "service", "update", "--with-registry-auth", "--image", f"{PRIVATE_REGISTRY}/app:1", "--detach", "app"
     )
     cluster.until(
-        lambda: set(running_images(manager)) == {private.digest("app:1")}, "all tasks run what the tag means now"
+        lambda: set(running_images(manager)) == {private.digest("app:1")}, "all tasks run the tag's current digest"
     )
     manager.docker("service", "rm", "app")
 

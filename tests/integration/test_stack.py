@@ -108,17 +108,19 @@ def test_stack_applies_compose_options_that_swarm_ignores(services: Services, tm
     shown = ("readlink", "/proc/self/ns/net")
     assert services.exec(outside, *shown) == services.daemon.docker("run", "--rm", "--network", "host", IMAGE, *shown)
     [web] = services.until_running("shop_web", 1)
-    assert [task["Status"]["State"] for task in services.tasks("shop_web")] == ["running"], "it did not start too early"
+    assert [task["Status"]["State"] for task in services.tasks("shop_web")] == ["running"], (
+        "the task did not start before its dependency completed"
+    )
     assert services.resolve(web, "store") == services.resolve(web, "kept") != set()
     until(lambda: "404" in services.fetch(8091), "the published port responds")
     assert services.daemon.docker("exec", "shop-web", "ls", "/ready") == "/ready\n"
     services.daemon.docker("stack", "rm", "shop")
     until(
         lambda: not services.containers("shop_init", all=True) + services.containers("shop_web", all=True),
-        "all is gone",
+        "the stack's containers are removed",
     )
     services.daemon.docker("volume", "rm", "shop_shared")
-    until(lambda: "shop_inner" not in services.daemon.docker("network", "ls"), "the stack's network is gone")
+    until(lambda: "shop_inner" not in services.daemon.docker("network", "ls"), "the stack's network is removed")
 
 
 @requires_docker_23
@@ -138,11 +140,13 @@ def test_a_stack_is_deployed_changed_and_removed(
     [worker] = services.until_running("shop_worker", 1)
     until(lambda: services.fetch(8090) == "hello from the stack", "the stack's page is served")
     tasks = {task["ID"] for name in ("shop_web", "shop_worker") for task in services.tasks(name)}
-    assert run_shoal(services, "plan", *project).startswith("Nothing changes")
+    assert run_shoal(services, "plan", *project).startswith("No changes")
     said = run_shoal(services, "stack", "deploy", *file)
     assert f"Updating service shop_worker (id: {worker['ServiceID']})" in said
     run_shoal(services, "up", "--wait", *project)
-    assert run_shoal(services, "stack", "history", "shop").count("root@") == 2, "each reads the file in its way"
+    assert run_shoal(services, "stack", "history", "shop").count("root@") == 2, (
+        "`stack deploy` and `up` interpret the file differently"
+    )
     services.daemon.docker(*by_docker)
     [vip] = services.resolve(worker, "web")
     assert services.exec(worker, "wget", "-qO-", f"http://{vip}/") == "hello from the stack"
@@ -165,9 +169,9 @@ def test_a_stack_is_deployed_changed_and_removed(
     services.daemon.docker("network", "create", "--label", "com.docker.stack.namespace=shop", "shop_local")
     assert "Removing network shop_local" in run_shoal(services, "stack", "rm", "shop")
     assert run_shoal(services, "stack", "ls", "--format", "{{.Name}}") == ""
-    until(lambda: not services.containers("shop_web", all=True), "the stack's containers are gone")
+    until(lambda: not services.containers("shop_web", all=True), "the stack's containers are removed")
     until(
         lambda: not any("shop" in services.daemon.docker(kind, "ls") for kind in ("secret", "config", "network")),
-        "all of the stack is gone",
+        "all objects of the stack are removed",
     )
     services.daemon.docker("volume", "rm", "shop_data")

@@ -40,17 +40,17 @@ def test_waiting_tasks_start_after_leader_change(tmp_path: Path) -> None:
         cluster.load()
         leader = cluster.leader(cluster[0])
         waiting = beside.submit(leader.shoal, "up", "-d", "-p", "shop", "-f", str(tmp_path / "compose.yaml"))
-        waits = "waits for init to complete"
-        until(lambda: [waits in task for task in task_states(leader)] == [True] * 3, "all wait", every=0.1)
-        assert not waiting.done(), "it returns once all containers have started"
+        waits = "waiting for init to complete"
+        until(lambda: [waits in task for task in task_states(leader)] == [True] * 3, "all tasks are waiting", every=0.1)
+        assert not waiting.done(), "`up -d` returns only after all containers have started"
         leader.kill()
         other = next(daemon for daemon in cluster.daemons if daemon is not leader)
-        until(lambda: cluster.leader(other) is not leader, "another manager leads", every=0.1)
+        until(lambda: cluster.leader(other) is not leader, "another manager is the leader", every=0.1)
         assert [waits in task for task in task_states(other)] == [True] * 3
         (gate / "open").touch()
         leader.start()
         until(
             lambda: [task.startswith("running") for task in task_states(other)] == [True] * 3,
-            lambda: f"they run, none has failed: {task_states(other)}",
+            lambda: f"all tasks are running and none has failed: {task_states(other)}",
             every=0.1,
         )

@@ -54,7 +54,8 @@ VOLATILE_FIELDS = {
     "/containers/restarting": {"Pid", "StartedAt", "FinishedAt", "EndpointID"},
     "/networks": {"Containers", "Peers", "Status"},
     "/nodes": {"Description", "Message"},  # each node reports them again, from the machine that runs the test
-    "/services": {"AskedAt", "Scaling"},  # the autoscaler clears its error once the node reports usage
+    # The autoscaler clears its error once the node reports usage, and the canary loop rewrites its status message.
+    "/services": {"AskedAt", "Scaling", "Message"},
     f"{CLUSTER_API}/balance": {"UnderWay"},
     f"{CLUSTER_API}/stacks/blog": {"Trouble"},
     f"{CLUSTER_API}/volumes": {"Size", "Taken"},

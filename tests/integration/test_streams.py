@@ -62,7 +62,7 @@ class Terminal:
                 try:
                     self.output += os.read(self.fd, 4096)
                 except OSError:
-                    raise AssertionError(f"ended without {text!r}: {self.output!r}") from None
+                    raise AssertionError(f"exited without printing {text!r}: {self.output!r}") from None
 
     def type(self, text: bytes) -> None:
         os.write(self.fd, text)
@@ -129,9 +129,9 @@ def test_detaching_leaves_container_running(shoald: Daemon) -> None:
 
 
 def test_start_attaches_before_the_process_runs(shoald: Daemon) -> None:
-    shoald.docker("create", "--name", "first", "busybox", "echo", "at once")
+    shoald.docker("create", "--name", "first", "busybox", "echo", "early output")
     for _ in range(3):
-        assert shoald.docker("start", "-a", "first") == "at once\n"
+        assert shoald.docker("start", "-a", "first") == "early output\n"
     shoald.ask("/containers/first", "DELETE")
 
 
@@ -159,7 +159,7 @@ def test_slow_client_does_not_block_container(shoald: Daemon) -> None:
         ["docker", "-H", shoald.url, "run", "--name", "fast", "--log-driver", "none", "busybox", "seq", "1", "500000"],
         stdout=subprocess.PIPE,
     )
-    until(lambda: "fast" in shoald.curl('/containers/json?filters={"status":["exited"]}'), "ended")
+    until(lambda: "fast" in shoald.curl('/containers/json?filters={"status":["exited"]}'), "the container has exited")
     output, _ = client.communicate(timeout=60)
     assert output == b"".join(b"%d\n" % number for number in range(1, 500001))
     shoald.ask("/containers/fast", "DELETE")
@@ -200,7 +200,7 @@ def test_exec_detached_and_inspected(shoald: Daemon, ticking: str) -> None:
         made = client.api.exec_create(ticking, ["sh", "-c", "exit 9"])["Id"]
         assert client.api.exec_inspect(made)["ExitCode"] is None
         client.api.exec_start(made, detach=True)
-        until(lambda: client.api.exec_inspect(made)["ExitCode"] == 9, "the exec ends")
+        until(lambda: client.api.exec_inspect(made)["ExitCode"] == 9, "the exec has exited")
         seen = client.api.exec_inspect(made)
         assert (seen["Running"], seen["ProcessConfig"]["entrypoint"]) == (False, "sh")
     finally:
@@ -354,7 +354,7 @@ def test_container_and_its_log_survive_daemon_crash(shoald: Daemon, ticking: str
     shoald.start()
     assert shoald.docker("inspect", "-f", "{{.State.Pid}}", ticking) == before
     last = int(shoald.docker("logs", "--tail", "1", ticking).split()[1])
-    until(lambda: int(shoald.docker("logs", "--tail", "1", ticking).split()[1]) > last, "the log goes on")
+    until(lambda: int(shoald.docker("logs", "--tail", "1", ticking).split()[1]) > last, "the log continues")
     assert shoald.docker("exec", ticking, "echo", "x") == "x\n"
     numbers = [int(line.split()[1]) for line in shoald.docker("logs", ticking).splitlines()]
     assert numbers == list(range(1, len(numbers) + 1))

@@ -21,7 +21,7 @@ from tests.harness.wait import until
 @pytest.fixture(scope="module", autouse=True)
 def wait_for_startup(shoald: Daemon) -> None:
     """Wait until the node has joined its own cluster, so that no test sees the events of the startup."""
-    until(lambda: '"br-' in shoald.snapshot().nft, "the worker has its assignments, with the ingress network")
+    until(lambda: '"br-' in shoald.snapshot().nft, "the worker has set up the ingress network")
     until(lambda: [node["Status"]["State"] for node in shoald.ask("/nodes")] == ["ready"], "the node is ready")
 
 
@@ -201,7 +201,7 @@ def test_event_stream_stays_open_until_requested_end_time(shoald: Daemon) -> Non
         stdout=subprocess.PIPE,
         text=True,
     ) as stream:
-        until(lambda: json.loads(shoald.curl("/info"))["NEventsListener"] == 1, "it listens", timeout=4.9)
+        until(lambda: json.loads(shoald.curl("/info"))["NEventsListener"] == 1, "the event stream is open", timeout=4.9)
         shoald.ask("/volumes/create", "POST", body={"Name": "heard"})
         assert stream.stdout is not None
         event = json.loads(stream.stdout.readline())

@@ -107,7 +107,7 @@ def test_password_protected_store_reports_manual_steps(daemon: FakeDaemon, home:
     serve_ca_certificate(daemon, make_root_ca().certificate)
     code, done = run_web_trust(daemon, home)
     assert (code, done[:-1]) == (1, [ADDED] * (len(NSS_DATABASE_PATHS) + 1))
-    assert done[-1].startswith("it has a password: import the file of `shoal web trust --print`")
+    assert done[-1].startswith("the store is password-protected: import the output of `shoal web trust --print`")
 
 
 @pytest.fixture
@@ -128,7 +128,7 @@ def test_nss_databases_stay_owned_by_user_under_sudo(everybodys: Path, monkeypat
     path = os.environ["PATH"]
     monkeypatch.setenv("PATH", str(programs))
     (chromium,) = find_browser_stores(BrowserOwner(home, (NOBODY_UID, NOBODY_UID)))
-    assert chromium.add(make_root_ca().certificate).error.startswith("certutil is missing: install libnss3-tools")
+    assert chromium.add(make_root_ca().certificate).error.startswith("certutil not found: install libnss3-tools")
     assert not [*home.iterdir()]
     monkeypatch.setenv("PATH", path)
     assert chromium.add(make_root_ca().certificate).status == ADDED

@@ -135,11 +135,16 @@ def folder(services: Services, tmp_path: Path) -> Iterator[ComposeProject]:
 def test_compose_errors_are_reported_with_line_numbers(folder: ComposeProject) -> None:
     folder.write("compose.yaml", "services:\n  web:\n    image: busybox:$TAG\n")
     warning, mistake = folder.shoal("plan", code=15).splitlines()
-    assert warning == "compose.yaml, line 3: TAG is not set, so it is empty (a $ itself is $$)"
+    assert (
+        warning
+        == "compose.yaml, line 3: variable TAG is not set, defaulting to an empty string (use $$ for a literal $)"
+    )
     assert mistake.startswith("compose.yaml, line 3: services.web.image: ")
     assert mistake.endswith(": TAG is not set")
     folder.write("compose.yaml", "services:\n  web:\n    build: {context: ., dockerfile: File}\n")
-    assert "line 3: services.web.build: there is no" in folder.shoal("up", code=17)
+    output = folder.shoal("up", code=17)
+    assert "line 3: services.web.build: " in output
+    assert "does not exist: set build.dockerfile" in output
     folder.write("File", "FORM busybox")
     assert "line 3: services.web.build: dockerfile parse error on line 1" in folder.shoal("up", code=17)
 
@@ -150,21 +155,21 @@ def test_project_lifecycle_up_plan_update_rollback_down(folder: ComposeProject) 
     assert folder.services.exec(web[0], "cat", "/hello", "/run/secrets/key") == "hello you\none"
     assert "localhost:5000/shop-web:latest@sha256:" in web[0]["Spec"]["ContainerSpec"]["Image"]
     before = folder.tasks()
-    assert folder.shoal("plan").startswith("Nothing changes")
+    assert folder.shoal("plan").startswith("No changes")
     folder.shoal("up", "--wait")
     assert folder.tasks() == before
 
     folder.write(".env", "LEVEL=2\n")
     folder.write("key", "two")
     plan = folder.shoal("plan", code=2)
-    assert "2 tasks restart: environment.LEVEL, secrets.shop_key" in plan
+    assert "2 tasks will restart: environment.LEVEL, secrets.shop_key" in plan
     assert folder.shoal("up", "--dry-run") == plan
     assert folder.tasks() == before
     folder.shoal("up", "--wait")
     assert {folder.services.exec(task, "cat", "/run/secrets/key") for task in folder.services.running("shop_web")} == {
         "two"
     }
-    assert len(folder.tasks() & before) == 1, "the other service's task stays"
+    assert len(folder.tasks() & before) == 1, "the other service's task is unchanged"
 
     history = folder.shoal("stack", "history", "--format", "{{.Number}} {{.By}}", "shop").splitlines()
     assert [line.partition(" ")[0] for line in history] == ["2", "1"]
@@ -184,8 +189,8 @@ def test_project_lifecycle_up_plan_update_rollback_down(folder: ComposeProject) 
     assert docker("volume", "ls", "-q") == "other_data\n"
     docker("volume", "rm", "other_data")
     listed = folder.services.daemon.ask
-    until(lambda: "shop" not in f"{listed('/networks')} {listed('/secrets')}", "all of the stack is gone")
-    assert "there is no stack shop" in folder.shoal("down")
+    until(lambda: "shop" not in f"{listed('/networks')} {listed('/secrets')}", "all objects of the stack are removed")
+    assert "stack shop does not exist" in folder.shoal("down")
 
 
 def test_build_uses_another_service_image_as_context(folder: ComposeProject) -> None:
@@ -204,14 +209,14 @@ def test_build_uses_another_service_image_as_context(folder: ComposeProject) -> 
 def test_up_supports_service_selection_scale_and_no_build(folder: ComposeProject) -> None:
     folder.write("compose.yaml", "services: {web: {build: ., image: unbuilt}}")
     said = folder.shoal("up", "--no-build", code=17)
-    assert "service web has no image: localhost:5000/unbuilt:latest was never built" in said
+    assert "service web has no image: localhost:5000/unbuilt:latest has not been built" in said
     folder.write("compose.yaml", COMPOSE_FILE)
     folder.shoal("up", "--wait", "--scale", "web=1", "--build")
     [web], [db] = (folder.services.running(f"shop_{name}") for name in ("web", "db"))
     folder.write("Dockerfile", DOCKERFILE.replace("hello", "changed"))
     folder.write("compose.yaml", COMPOSE_FILE.replace("sleep 100000", "sleep 100001"))
     assert "1 to change" in folder.shoal("plan", "--scale", "web=1", code=2)
-    assert folder.shoal("up", "--dry-run", "--no-build", "--scale", "web=1", "web").startswith("Nothing changes")
+    assert folder.shoal("up", "--dry-run", "--no-build", "--scale", "web=1", "web").startswith("No changes")
     folder.shoal("up", "--wait", "--no-build", "--scale", "web=1", "db")
     assert folder.services.running("shop_web") == [web]
     assert folder.services.running("shop_db")[0]["ID"] != db["ID"]
@@ -228,7 +233,7 @@ def test_changed_secret_signals_tasks_without_restart(folder: ComposeProject) ->
     [web] = folder.services.running("shop_web")
     for content in ("second, and longer", "3"):
         folder.write("key", content)
-        assert "2 to change; no running tasks restart" in folder.shoal("plan", code=2)
+        assert "2 to change; no running tasks will restart" in folder.shoal("plan", code=2)
         folder.shoal("up", "--wait")
         until(
             lambda content=content: folder.services.exec(web, "cat", "/heard") == content,
@@ -236,7 +241,9 @@ def test_changed_secret_signals_tasks_without_restart(folder: ComposeProject) ->
         )
     assert folder.services.running("shop_web")[0]["ID"] == web["ID"]
     folder.shoal("stack", "rollback", "shop")
-    until(lambda: folder.services.exec(web, "cat", "/heard") == "second, and longer", "the task went back")
+    until(
+        lambda: folder.services.exec(web, "cat", "/heard") == "second, and longer", "the task has the previous secret"
+    )
     folder.shoal("down")
 
 
@@ -246,15 +253,15 @@ def test_services_start_in_dependency_order(folder: ComposeProject) -> None:
     [init], [web] = (folder.services.tasks(f"shop_{name}") for name in ("init", "web"))
     assert init["Status"]["State"] == "complete"
     assert web["Status"]["State"] == "running"
-    assert folder.shoal("plan", code=2).startswith("> service shop_init\n    1 task ended, and will run again\n")
+    assert folder.shoal("plan", code=2).startswith("> service shop_init\n    1 task exited and will run again\n")
     folder.shoal("up", "--wait")
-    assert len(folder.services.tasks("shop_init")) == 2, "it runs again, as with docker compose"
+    assert len(folder.services.tasks("shop_init")) == 2, "init runs again, as with docker compose"
     assert folder.services.tasks("shop_web")[0]["ID"] == web["ID"]
     folder.write("compose.yaml", DEPENDS_ON_COMPOSE.replace("sleep 0.5", "sh -c 'echo oops; exit 3'"))
     said = folder.shoal("up", "--wait", code=1)
     assert "service init: task: non-zero exit (3): oops" in said
     folder.write("compose.yaml", "services: {init: {image: busybox, command: sh -c 'echo oops; exit 3'}}")
-    assert folder.shoal("up") == "init.1 | oops\n", "it runs again, and nothing is left to run"
+    assert folder.shoal("up") == "init.1 | oops\n", "init runs again, and `up` returns when it exits"
     folder.shoal("down")
 
 
@@ -290,20 +297,20 @@ def test_data_outside_named_volumes_persists_as_in_docker_compose(folder: Compos
     assert preserved_directories() == ()
     name, [first] = task_hostname(), services.running("shop_db")
     ask(f"/containers/{first['Status']['ContainerStatus']['ContainerID']}/kill", "POST")
-    until(lambda: [t for t in services.running("shop_db") if t["ID"] != first["ID"]], "another task runs")
-    assert (preserved_directories(), task_hostname()) == (("/own", "/data"), name), "after a crash all is there"
+    until(lambda: [t for t in services.running("shop_db") if t["ID"] != first["ID"]], "a replacement task is running")
+    assert (preserved_directories(), task_hostname()) == (("/own", "/data"), name), "all data survives a crash"
     folder.write(".env", "LEVEL=2\n")
     folder.shoal("up", "--wait")
-    assert preserved_directories() == ("/data",), "after a change it is another container"
+    assert preserved_directories() == ("/data",), "an update creates a new container"
     folder.write(".env", "LEVEL=3\n")
     folder.shoal("up", "--wait", "-V")
     assert preserved_directories() == ()
     folder.shoal("down")
-    assert ask("/volumes")["Volumes"], "docker compose leaves them, too"
+    assert ask("/volumes")["Volumes"], "anonymous volumes remain, as with docker compose"
     folder.shoal("up", "--wait")
     assert preserved_directories() == ()
     folder.shoal("down", "-v")
-    until(lambda: not ask("/volumes")["Volumes"], "those of the stack before it go as well")
+    until(lambda: not ask("/volumes")["Volumes"], "the volumes of the previous deployment are removed too")
 
 
 def test_changed_volume_driver_opts_are_rejected_without_stopping_tasks(folder: ComposeProject) -> None:
@@ -315,7 +322,9 @@ def test_changed_volume_driver_opts_are_rejected_without_stopping_tasks(folder: 
     folder.shoal("up", "--wait")
     [before] = folder.services.running("shop_db")
     folder.write("compose.yaml", file % "2m")
-    assert "volume shop_data is there with other driver_opts" in folder.shoal("up", "--wait", code=15)
+    output = folder.shoal("up", "--wait", code=15)
+    assert "volume shop_data already exists on " in output
+    assert "with different driver_opts" in output
     assert folder.services.running("shop_db") == [before]
     folder.shoal("down", "-v")
     folder.shoal("up", "--wait")
@@ -343,10 +352,13 @@ def test_external_volume_is_never_created_or_removed(folder: ComposeProject) -> 
 def test_port_conflict_is_rejected_before_any_change(folder: ComposeProject) -> None:
     folder.write("compose.yaml", "services:\n  web:\n    image: busybox\n    ports: ['5000:80']")
     said = folder.shoal("up", "-d", code=15)
-    assert said.startswith("compose.yaml, line 4: services.web.ports: Shoal's own registry uses port 5000/tcp on node ")
+    assert said.startswith("compose.yaml, line 4: services.web.ports: port 5000/tcp on node ")
+    assert "is in use by Shoal's own registry" in said
     folder.services.daemon.launch("mine", "sleep", "99", PortBindings={"80/tcp": [{"HostPort": "8090"}]})
     folder.write("compose.yaml", "services: {web: {image: busybox, command: sleep 99, ports: ['8090:80']}}")
-    assert "container mine uses port 8090/tcp" in folder.shoal("up", "--wait", code=15)
+    said = folder.shoal("up", "--wait", code=15)
+    assert "port 8090/tcp on node " in said
+    assert "is in use by container mine" in said
     assert folder.services.api.services() == []
     folder.services.daemon.discard("mine")
     assert folder.shoal("up", "-d") == "web  https://web.shop.localhost  http://localhost:8090\n"
@@ -372,9 +384,11 @@ def test_all_compose_errors_are_reported_together_before_building(folder: Compos
     said = folder.shoal("up", code=15)
     assert [line.partition(": ")[0] for line in said.splitlines()] == ["compose.yaml, line 4", "compose.yaml, line 7"]
     folder.write("compose.yaml", "services: {a: {build: ., deploy: {placement: {constraints: [nonsense]}}}}")
-    assert folder.shoal("up", code=15).startswith("compose.yaml, line 1: services.a: "), "nothing was built before"
+    assert folder.shoal("up", code=15).startswith("compose.yaml, line 1: services.a: "), (
+        "the error is reported before any build"
+    )
     (folder.path / "compose.yaml").unlink()
-    assert "no compose file here or above" in folder.shoal("up", code=14)
+    assert "no compose file found in this directory or its parents" in folder.shoal("up", code=14)
 
 
 def test_service_moves_to_new_network_that_reuses_subnet(folder: ComposeProject) -> None:

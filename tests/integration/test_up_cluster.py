@@ -57,15 +57,13 @@ def test_down_removes_volumes_from_all_nodes_despite_leader_change(made: Cluster
     other.shoal("up", "-f", str(tmp_path / "compose.yaml"), "-p", "shop", "--wait")
     assert all(tasks_on(host) and len(volume_names(host)) == 2 for host in made.hosts)
     worker.kill()
-    made.cluster.until(
-        lambda: "Down" in {node.status for node in made.cluster.nodes()}, "the worker is known to be down"
-    )
+    made.cluster.until(lambda: "Down" in {node.status for node in made.cluster.nodes()}, "the worker is marked down")
     other.shoal("down", "-v", "-p", "shop")
     leader.kill()
-    until(lambda: volume_names(other) == [], "the volumes are gone where they can go now")
+    until(lambda: volume_names(other) == [], "the volumes are removed from a reachable node")
     for host in (worker, leader):
         host.start()
-        until(lambda host=host: volume_names(host) == [], "they go from nodes that come back")  # type: ignore[misc]
+        until(lambda host=host: volume_names(host) == [], "the volumes are removed from the restarted node")  # type: ignore[misc]
 
 
 def test_watch_syncs_changed_files_to_tasks_on_all_nodes(made: ClusterLab, tmp_path: Path) -> None:
@@ -83,10 +81,12 @@ def test_watch_syncs_changed_files_to_tasks_on_all_nodes(made: ClusterLab, tmp_p
         made.cluster.until_running("shop_web", 4)
         write_project_file(tmp_path, "site/page", "two ")
         for host in made.hosts:
-            made.cluster.until(lambda host=host: read_runs_file(host) == "one two ", f"{host.name} has it")  # type: ignore[misc]
+            made.cluster.until(lambda host=host: read_runs_file(host) == "one two ", f"{host.name} has the new file")  # type: ignore[misc]
         far.freeze()
         write_project_file(tmp_path, "site/page", "three ")
-        made.cluster.until(lambda: read_runs_file(near) == "one two three ", "a node that is silent holds up no other")
+        made.cluster.until(
+            lambda: read_runs_file(near) == "one two three ", "an unresponsive node does not delay the others"
+        )
         far.thaw()
-        made.cluster.until(lambda: read_runs_file(far).endswith("three "), "it gets the file later")
+        made.cluster.until(lambda: read_runs_file(far).endswith("three "), "the thawed node receives the file")
         assert "web" in said()

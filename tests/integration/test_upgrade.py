@@ -97,7 +97,7 @@ def update_service(manager: Host, **fields: Any) -> None:
             return status == 200
         return False
 
-    until(try_update, f"{manager.name} changes the service")
+    until(try_update, f"the service is updated through {manager.name}")
 
 
 @pytest.mark.slow
@@ -121,4 +121,4 @@ def test_a_cluster_is_upgraded_host_by_host() -> None:
         for manager in made.managers:
             assert json.loads(manager.run(*INSPECT_SERVICE_COMMAND))["Spec"]["Weather"] == {"sun": "shines"}
         for host in made.hosts:
-            assert "makes no sense" not in host.log.read_text()
+            assert "invalid message" not in host.log.read_text()

@@ -32,7 +32,10 @@ def test_every_manager_serves_usage_history_across_restarts(cluster: DaemonClust
     spec = {"ContainerSpec": {"Image": "busybox", "Command": ["sleep", "100000"]}}
     first.ask("/services/create", "POST", body={"Name": "web", "TaskTemplate": spec, "Mode": {"Global": {}}})
     running = {"service": ["web"], "desired-state": ["running"]}
-    until(lambda: [t["Status"]["State"] for t in first.ask("/tasks", filters=running)] == ["running"] * 2, "both run")
+    until(
+        lambda: [t["Status"]["State"] for t in first.ask("/tasks", filters=running)] == ["running"] * 2,
+        "both tasks are running",
+    )
     for one in cluster.daemons:  # nodes report soon after startup, then every 5 minutes
         one.stop()
         shutil.rmtree(one.root / "usage", ignore_errors=True)
@@ -40,10 +43,10 @@ def test_every_manager_serves_usage_history_across_restarts(cluster: DaemonClust
         one.start()
     until(
         lambda: usage_points(first) and all(node["Points"] for node in first.ask(USAGE_HISTORY_PATH)["Nodes"]),
-        "both told",
+        "both nodes have reported usage",
         every=0.2,
     )
-    whole = until(lambda: usage_points(second), "both answer")
+    whole = until(lambda: usage_points(second), "both managers respond")
     assert sum(point[3] for point in whole) > 0
 
     for one in cluster.daemons:
@@ -52,7 +55,11 @@ def test_every_manager_serves_usage_history_across_restarts(cluster: DaemonClust
     assert [file for one in cluster.daemons for file in (one.root / "usage").iterdir()]
     for one in cluster.daemons:
         one.start()
-    until(lambda: usage_points(first) == usage_points(second) != [], "it is as before", every=0.2)
+    until(
+        lambda: usage_points(first) == usage_points(second) != [],
+        "both managers return the same history again",
+        every=0.2,
+    )
     shown = first.shoal("stats", "--since", "1h", "web", "--json")
     assert [json.loads(shown.stdout)["Name"], shown.stderr] == ["web", ""]
     (full, _) = map(json.loads, first.shoal("node", "stats", "--json").stdout.splitlines())

@@ -67,7 +67,9 @@ def test_container_root_is_unprivileged_on_host(shoald: Daemon, web: str, tmp_pa
         "exec", web, *STAT_OWNER_COMMAND, "/bin", "/new", "/data/new", "/host/new", "/etc/hosts"
     ).split()
     assert shown[::2] == ["0:0"] * 5
-    assert (shoald.root / "volumes/data/_data/new").stat().st_uid == 0, "the disk has the ids that containers see"
+    assert (shoald.root / "volumes/data/_data/new").stat().st_uid == 0, (
+        "volume files are stored with the container's IDs"
+    )
     assert (tmp_path / "host" / "new").stat().st_uid == FALLBACK_SUBID
     assert "name=userns" in shoald.docker("info", "-f", "{{.SecurityOptions}}")
 
@@ -176,7 +178,7 @@ def test_remapping_can_be_toggled_with_existing_containers() -> None:
             made.stop()
             made.flags = flags
             made.start()
-            assert host_uid_of(made, "web") == before, "what runs goes on as it is"
+            assert host_uid_of(made, "web") == before, "a running container keeps its mapping"
             assert made.docker("exec", "web", *STAT_OWNER_COMMAND, "/new", "/data/new") == "5:6 /new\n5:6 /data/new\n"
             made.docker("restart", "-t", "0", "web")
             assert host_uid_of(made, "web") == user
@@ -215,7 +217,10 @@ def test_host_dev_null_stays_owned_by_root(flags: tuple[str, ...], tmp_path: Pat
                 "run", "--rm", "--user", user, "busybox", "sh", "-c", "chown 9 /dev/stdin; chmod 0 /dev/stdin; true"
             )
             assert _dev_null_owner_and_mode(made) == (0, 0, 0o666), user
-        until(lambda: made.docker("inspect", "-f", "{{.State.Health.Status}}", "web") == "healthy\n", "it is healthy")
+        until(
+            lambda: made.docker("inspect", "-f", "{{.State.Health.Status}}", "web") == "healthy\n",
+            "the container is healthy",
+        )
         built = made.shoal("build", "-", stdin="FROM busybox\nUSER 5:6\nRUN cat\n")
         assert built.returncode == 0, built.stderr
         assert _dev_null_owner_and_mode(made) == (0, 0, 0o666)

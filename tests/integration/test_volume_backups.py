@@ -80,7 +80,7 @@ def test_backup_of_live_database_restores_consistently(shoald: Daemon, bank: str
     assert shoald.ask(f"/containers/{bank}/json")["State"]["Status"] == "running"
 
     refused = shoald.shoal("volume", "restore", "data", "--from", target)
-    assert (refused.returncode, "choose another name by --to" in refused.stderr) == (1, True)
+    assert (refused.returncode, "restore under another name with --to" in refused.stderr) == (1, True)
     restored = shoald.shoal("volume", "restore", "data", "--from", target, "--to", "before")
     assert restored.returncode == 0, restored.stderr
     assert is_consistent(volume_path(shoald, "before") / "bank.db")
@@ -136,9 +136,9 @@ async def test_container_is_thawed_when_freeze_times_out(
     assert not frozen()
 
     async def block_event_loop() -> None:
-        until(lambda: not frozen(), "it runs, though the event loop hangs here")
+        until(lambda: not frozen(), "the container is thawed while the event loop is blocked")
 
-    with pytest.raises(Unavailable, match="did not stand still"):
+    with pytest.raises(Unavailable, match="did not stay paused"):
         await run_while_frozen(block_event_loop)
 
 
@@ -167,13 +167,16 @@ def test_frozen_containers_resume_after_daemon_or_watchdog_is_killed(tmp_path: P
             asking = ["curl", "-s", "--unix-socket", str(made.socket), "-H", "Content-Type: application/json"]
             body = json.dumps({"Volume": "data", "Target": str(made.folder / "backups")})
             with subprocess.Popen([*asking, "-d", body, "http://d/shoal/v1/volumes/backup"], stdout=subprocess.DEVNULL):
-                until(container_cgroup(made, writer).is_fully_frozen, "it stands still")
+                until(container_cgroup(made, writer).is_fully_frozen, "the container is frozen")
                 if not guarded:
                     guard = run("pgrep", "-f", f"^sh -c timeout .*{writer}").split()
                     os.kill(int(guard[0]), signal.SIGKILL)
                 made.kill()
             if guarded:
-                until(lambda: not container_cgroup(made, writer).is_freeze_requested(), "it runs without any daemon")
+                until(
+                    lambda: not container_cgroup(made, writer).is_freeze_requested(),
+                    "the watchdog thaws the container without a daemon",
+                )
             assert container_cgroup(made, writer).is_freeze_requested() is not guarded
             made.start(env=env)
             states = {id: made.ask(f"/containers/{id}/json")["State"]["Status"] for id in (writer, paused)}

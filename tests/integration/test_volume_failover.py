@@ -37,7 +37,7 @@ def shop(made: ClusterLab, tmp_path: Path) -> Iterator[None]:
     manager, file = made.managers[0], tmp_path / "compose.yaml"
     file.write_text(COMPOSE_FILE)
     manager.shoal("up", "-d", "-f", str(file), "-p", "shop")
-    made.cluster.until(lambda: replica_nodes(made), "there is a copy")
+    made.cluster.until(lambda: replica_nodes(made), "the volume has a replica")
     made.cluster.until(lambda: len(recorded_runs(primary_host(made))) == 1, "its task has written")
     yield
     for host in made.workers:
@@ -52,7 +52,9 @@ def shop(made: ClusterLab, tmp_path: Path) -> Iterator[None]:
 
 def until_shop_volumes_are_forgotten(made: ClusterLab) -> None:
     for name in ("shop_data", "shop_dumps"):
-        made.cluster.until(lambda name=name: not volume_status(made, name)["Home"], f"{name} is forgotten")
+        made.cluster.until(
+            lambda name=name: not volume_status(made, name)["Home"], f"the placement of {name} is removed"
+        )
 
 
 def volume_status(made: ClusterLab, name: str = "shop_data") -> dict[str, Any]:
@@ -95,17 +97,19 @@ def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(made: ClusterLab) -
     first = primary_host(made)
     # The first snapshot may predate the task's write. In that case the next one, a minute later, includes it.
     made.cluster.until(
-        lambda: any(map(replica_has_data, map(made.host, replica_nodes(made)))), "a copy has the data", timeout=150
+        lambda: any(map(replica_has_data, map(made.host, replica_nodes(made)))), "a replica has the data", timeout=150
     )
-    made.cluster.until(lambda: replica_nodes(made, "shop_dumps"), "the other volume has a copy, too", timeout=150)
+    made.cluster.until(lambda: replica_nodes(made, "shop_dumps"), "the other volume has a replica too", timeout=150)
     first.kill()
-    made.cluster.until(lambda: primary_host(made) != first, "a copy takes the home's place", timeout=90)
+    made.cluster.until(lambda: primary_host(made) != first, "a replica is promoted", timeout=90)
     second = primary_host(made)
-    made.cluster.until(lambda: len(recorded_runs(second)) == 2, "the service goes on with its data")
+    made.cluster.until(lambda: len(recorded_runs(second)) == 2, "the service resumes with its data")
     first.start()
-    made.cluster.until(lambda: volume_status(made)["Aside"], "what the lost node had is set aside")
+    made.cluster.until(lambda: volume_status(made)["Aside"], "the old primary's data is set aside")
     assert volume_status(made)["Aside"] == [{"Node": first.name, "Name": "shop_data.before-2"}]
-    made.cluster.until(lambda: shop_volumes(first) == ["shop_data.before-2", "shop_dumps.before-2"], "both are")
+    made.cluster.until(
+        lambda: shop_volumes(first) == ["shop_data.before-2", "shop_dumps.before-2"], "both volumes are set aside"
+    )
 
 
 @pytest.mark.usefixtures("shop")
@@ -115,8 +119,8 @@ def test_a_volume_moves_with_its_service(made: ClusterLab) -> None:
     target = next(host for host in made.workers if host.name not in (first.name, *replica_nodes(made)))
     said = made.managers[0].shoal("volume", "move", "shop_data", target.name)
     assert f"shop_data is on {target.name}" in said
-    made.cluster.until(lambda: len(recorded_runs(target)) == before + 1, "the service goes on there")
-    made.cluster.until(lambda: "shop_data" not in volume_names(first), "nothing is left where it was")
+    made.cluster.until(lambda: len(recorded_runs(target)) == before + 1, "the service resumes on the target node")
+    made.cluster.until(lambda: "shop_data" not in volume_names(first), "the volume is removed from the old primary")
     assert [name for name in volume_names(first) if name.startswith("shop_data.before-")] == []
 
 
@@ -138,10 +142,10 @@ def test_task_that_never_started_does_not_block_volume_move(made: ClusterLab) ->
         "DependsOn": [{"Service": "nobody", "Condition": "started"}],
     }
     call_host_api(manager, "/services/create", method="POST", body=spec)
-    made.cluster.until(lambda: [task.state for task in made.cluster.tasks("late")] == ["Ready"], "it is prepared")
+    made.cluster.until(lambda: [task.state for task in made.cluster.tasks("late")] == ["Ready"], "the task is prepared")
     first = made.host(made.cluster.tasks("late")[0].host)
     manager.shoal("volume", "move", "late", next(host.name for host in made.workers if host is not first))
-    made.cluster.until(lambda: "late" not in volume_names(first), "nothing is left where it was")
+    made.cluster.until(lambda: "late" not in volume_names(first), "the volume is removed from the old primary")
     manager.docker("service", "rm", "late")
 
 
@@ -153,13 +157,13 @@ def test_recovered_node_stops_old_task_before_starting_new_one(made: ClusterLab)
     made.cluster.until_running("slow", 1)
     host = made.host(made.cluster.running("slow")[0].host)
     host.kill_daemon()
-    made.cluster.until(lambda: len(made.cluster.tasks("slow")) == 2, "another task waits for the node")
+    made.cluster.until(lambda: len(made.cluster.tasks("slow")) == 2, "a replacement task waits for the node")
     host.start()
 
     def log() -> list[str]:
         return host.run("cat", "/var/lib/shoal/volumes/slow/_data/log").split()
 
-    made.cluster.until(lambda: len(log()) == 3, "one has ended, and one has begun")
+    made.cluster.until(lambda: len(log()) == 3, "the old task has exited and the new one has started")
     assert log() == ["began", "ended", "began"]
     manager.docker("service", "rm", "slow")
 
@@ -172,7 +176,7 @@ def test_a_drained_node_gives_its_volumes_away(made: ClusterLab) -> None:
     try:
         made.cluster.until(
             lambda: primary_host(made) != first and len(recorded_runs(primary_host(made))) == before + 1,
-            "it goes on elsewhere",
+            "the service resumes on another node",
             timeout=90,
         )
     finally:

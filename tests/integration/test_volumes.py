@@ -65,7 +65,7 @@ def test_subpath_cannot_escape_volume(shoald: Daemon) -> None:
     part = "type=volume,src=links,dst=/v,volume-subpath="
     shoald.docker("run", "--rm", "--mount", part + "in", "busybox", "true")
     refused = shoald.docker_result("run", "--rm", "--mount", part + "out", "busybox", "true")
-    assert "path concatenation escapes the base directory: 'out' leads out of the volume" in refused.stderr
+    assert "path concatenation escapes the base directory: 'out' resolves outside the volume" in refused.stderr
     shoald.docker("volume", "rm", "links")
 
 
@@ -76,9 +76,15 @@ def test_tmpfs_options(shoald: Daemon) -> None:
     assert shown.split()[2] == "2"
     for command, code in (("pwd", 0), ("no-such-program", 127)):
         assert shoald.docker_result("run", "--name", "user", "-v", "memory:/m", "busybox", command).returncode == code
-        assert shoald.docker_result("start", "--attach", "user").returncode == min(code, 1), "it can be mounted again"
-        assert str(shoald.root) + "/volumes" not in run("cat", "/proc/mounts"), "mounted where nothing runs with it"
-        assert shoald.docker_result("volume", "rm", "memory").returncode == 1, "it still has a user"
+        assert shoald.docker_result("start", "--attach", "user").returncode == min(code, 1), (
+            "the volume can be mounted again"
+        )
+        assert str(shoald.root) + "/volumes" not in run("cat", "/proc/mounts"), (
+            "the volume is still mounted although no running container uses it"
+        )
+        assert shoald.docker_result("volume", "rm", "memory").returncode == 1, (
+            "a stopped container still references the volume"
+        )
         shoald.discard("user")
     shoald.docker("volume", "rm", "memory")
 

@@ -89,30 +89,39 @@ def test_watch_actions_apply_changes_to_every_container(project: Project) -> Non
         project.write("site/index", "two")
         project.write("site/left", "no")
         project.write("site/new/folder/page", "new")
-        until(lambda: project.sees("/site/index", "two") and project.sees("/site/new/folder/page", "new"), "they come")
+        until(
+            lambda: project.sees("/site/index", "two") and project.sees("/site/new/folder/page", "new"),
+            "the changed and new files are synced",
+        )
         assert project.sees("/site/left", "")
         project.write("site/storage/new", "new")
-        until(lambda: project.sees("/data/new", "new"), "it goes through the image's link")
+        until(lambda: project.sees("/data/new", "new"), "the sync follows the image's symlink")
         shutil.rmtree(project.path / "site/new")
         (project.path / "site/saved").write_text("three")
         (project.path / "site/saved").rename(project.path / "site/index")
-        until(lambda: project.sees("/site/index", "three") and project.sees("/site/new/folder/page", ""), "as here")
+        until(
+            lambda: project.sees("/site/index", "three") and project.sees("/site/new/folder/page", ""),
+            "the rename and the removal are synced",
+        )
         before = {task["ID"] for task in project.tasks()}
         project.write("conf", "two\n")
-        until(lambda: project.sees("/runs", "one\ntwo\n"), "the program has started again with the file")
+        until(lambda: project.sees("/runs", "one\ntwo\n"), "the container has restarted with the new file")
         project.write("rules/a", "x")
         until(lambda: project.sees("/told", "told\n"), "the command ran")
         project.write("again", "x")
-        until(lambda: project.sees("/runs", "one\ntwo\ntwo\n"), "the program has started again")
+        until(lambda: project.sees("/runs", "one\ntwo\ntwo\n"), "the container has restarted")
         assert {task["ID"] for task in project.tasks()} == before, "these are still the same tasks"
         project.services.daemon.docker("service", "scale", "--detach", "shop_web=3")
         project.services.until_running("shop_web", 3)
-        until(lambda: project.sees("/site/index", "three"), "a later replica gets what came before")
+        until(lambda: project.sees("/site/index", "three"), "a new replica receives earlier changes")
         project.write("needs", "y")
         until(lambda: not before & {task["ID"] for task in project.tasks()}, "new tasks")
         project.services.until_running("shop_web", 2)
-        until(lambda: project.sees("/src/needs", "y") and project.sees("/runs", "two\n"), "the image is new")
-        assert "shop_web" not in said(), "tasks are called as in the file"
+        until(
+            lambda: project.sees("/src/needs", "y") and project.sees("/runs", "two\n"),
+            "the tasks run the rebuilt image",
+        )
+        assert "shop_web" not in said(), "the output uses the compose file's service names"
 
 
 def test_watch_of_running_stack_reports_read_only_container(project: Project) -> None:
@@ -133,9 +142,9 @@ services:
     services.daemon.shoal("up", "-d", "-f", str(project.path / "compose.yaml"))
     services.until_running("shop_web", 1)
     with project.follow("watch", "--no-up") as said:
-        until(lambda: "web.1: " in said(), "the reason is told")
+        until(lambda: "web.1: " in said(), "the error is reported")
         assert "read-only" in said()
-        until(lambda: services.containers("shop_web"), "it goes on")
+        until(lambda: services.containers("shop_web"), "the container keeps running")
 
 
 def test_exited_tasks_rerun_with_synced_files(project: Project) -> None:
@@ -162,9 +171,9 @@ services:
         project.services.until_running("shop_web", 1)
         until(lambda: "| silence" in said(), "the test ran")
         project.write("src/said", "hello\n")
-        until(lambda: "| hello" in said(), "it ran again")
+        until(lambda: "| hello" in said(), "the test ran again")
         (project.path / "src/said").unlink()
-        until(lambda: said().count("| silence") == 2, "it ran again without the file")
+        until(lambda: said().count("| silence") == 2, "the test ran again without the file")
 
 
 def test_failed_rebuild_is_reported_and_sync_continues(project: Project) -> None:
@@ -173,10 +182,10 @@ def test_failed_rebuild_is_reported_and_sync_continues(project: Project) -> None
         project.services.until_running("shop_web", 2)
         project.write("Dockerfile", "FROM busybox\nRUN echo sorry; exit 3\n")
         project.write("needs", "1")
-        until(lambda: "sorry" in said(), "why the build failed")
+        until(lambda: "sorry" in said(), "the build error is reported")
         for task in project.tasks():
             project.services.exec(task, "rm", "/bin/rm")
         project.write("site/index", "after")
         (project.path / "site/old").unlink()
-        until(lambda: project.sees("/site/index", "after"), "it goes on")
-        assert project.sees("/site/old", ""), "it needs no program of the image"
+        until(lambda: project.sees("/site/index", "after"), "syncing continues")
+        assert project.sees("/site/old", ""), "removal needs no executable in the image"

@@ -64,12 +64,13 @@ def test_localhost_routes_yield_to_published_ports(shoald: Daemon, services: Ser
     try:
         own = shoald.ask("/containers/own/json")["Config"]["Hostname"]
         for url in ("http://127.0.0.1/", f"http://{shoald.address}/", "http://shop.localhost/"):
-            until(lambda url=url: own in curl(shoald, url), f"{url} is the container's")  # type: ignore[misc]
-        until(lambda: services.fetch(80, "::1").strip() in ("", own), "the proxy does not answer in its place")
+            until(lambda url=url: own in curl(shoald, url), f"the container serves {url}")  # type: ignore[misc]
+        until(lambda: services.fetch(80, "::1").strip() in ("", own), "the proxy no longer responds on the port")
     finally:
         shoald.discard("own")
-    until(lambda: name in curl(shoald, "https://shop.localhost/", *trusted), "the address is back")
-    assert "web addresses" not in shoald.log.read_text()[before:]
+    until(lambda: name in curl(shoald, "https://shop.localhost/", *trusted), "the route works again")
+    log = shoald.log.read_text()[before:]
+    assert not [text for text in ("HAProxy", "web proxy", "proxy cannot serve routes") if text in log]
 
 
 def test_proxy_keeps_serving_during_daemon_restart(shoald: Daemon, services: Services) -> None:
@@ -84,9 +85,12 @@ def test_proxy_keeps_serving_during_daemon_restart(shoald: Daemon, services: Ser
     (left,) = services.until_running("shop", 1)
     name = left["Status"]["ContainerStatus"]["ContainerID"][:12]
     assert name in names
-    until(lambda: {curl(shoald, "https://shop.example.com/").strip() for _ in range(3)} == {name}, "one task is left")
+    until(
+        lambda: {curl(shoald, "https://shop.example.com/").strip() for _ in range(3)} == {name},
+        "only the remaining task responds",
+    )
     refused = shoald.docker_result("run", "--rm", "-p", "80:80", "busybox", "true")
-    assert "port is already allocated to the web addresses of services" in refused.stderr
+    assert "port is already allocated to the web proxy" in refused.stderr
 
 
 def test_enabling_traefik_labels_routes_to_existing_service(shoald: Daemon, services: Services) -> None:
@@ -103,14 +107,17 @@ def test_enabling_traefik_labels_routes_to_existing_service(shoald: Daemon, serv
     services.create_of({"Command": [*WEB], "Labels": labels}, Name="wiki")
     (before,) = services.until_running("wiki", 1)
     assert shoald.shoal("web", "update", "--labels", "traefik").returncode == 0
-    until(lambda: [task["ID"] for task in services.running("wiki")] != [before["ID"]], "a task that nodes lead to")
+    until(
+        lambda: [task["ID"] for task in services.running("wiki")] != [before["ID"]],
+        "a routable task replaces the old one",
+    )
     (task,) = services.until_running("wiki", 1)
     name = task["Status"]["ContainerStatus"]["ContainerID"][:12]
     until(lambda: name in curl(shoald, "https://wiki.internal/", "-u", "ann:test"), shoald.tail)
     assert "401" in curl(shoald, "https://wiki.internal/", "-i")
     assert "location: https://wiki.internal/a?b=c" in curl(shoald, "https://www.wiki.internal/a?b=c", "-i")
     assert shoald.shoal("web", "update", "--labels", "none").returncode == 0
-    until(lambda: "401" not in curl(shoald, "https://wiki.internal/", "-i"), "the labels mean nothing any more")
+    until(lambda: "401" not in curl(shoald, "https://wiki.internal/", "-i"), "the labels are ignored again")
 
 
 def test_update_and_scaling_drop_no_requests(shoald: Daemon, services: Services) -> None:
@@ -123,14 +130,14 @@ def test_update_and_scaling_drop_no_requests(shoald: Daemon, services: Services)
         every = shoald.inside(*CURL, *told, "https://shop.example.com/?[1-1000000]")
         asking = subprocess.Popen(every, stderr=output)
     try:
-        until(codes.read_text, "clients ask")
+        until(codes.read_text, "the client is sending requests")
         services.update("shop", "--force", "--update-order", "start-first")
         services.until_running("shop", 2, lambda task: task["ID"] not in before)
         services.until_update("shop", "completed")
         for count in (4, 1):
             services.update("shop", "--replicas", str(count))
             services.until_running("shop", count)
-        until(lambda: len(services.containers("shop")) == 1, "the other tasks have ended")
+        until(lambda: len(services.containers("shop")) == 1, "the other tasks have stopped")
     finally:
         asking.terminate()
         asking.wait()
@@ -145,11 +152,11 @@ def test_request_scales_service_up_from_zero(shoald: Daemon, services: Services)
     for name, address in (("closed", closed), ("shop", SHOP_ROUTE)):
         services.create_of({"Command": [*WEB], "Healthcheck": health}, Name=name, Web=[address], **asleep)
     until(lambda: "308" in curl(shoald, "http://shop.example.com/", "-i"), shoald.tail)
-    assert "no task" not in shoald.shoal("web", "ls").stdout, "that is no fault"
+    assert "no task" not in shoald.shoal("web", "ls").stdout, "being scaled to zero is not an error"
     assert "403" in curl(shoald, "https://closed.example.com/")
     answer = curl(shoald, "https://shop.example.com/", "--location", "--max-time", "90")
     assert services.inspect("shop")["Spec"]["Mode"]["Replicated"]["Replicas"] == 1, answer
     (task,) = services.until_running("shop", 1)
     assert task["Status"]["ContainerStatus"]["ContainerID"][:12] in answer
-    assert services.inspect("shop")["Scaling"]["Why"] == "a request to its web address"
+    assert services.inspect("shop")["Scaling"]["Why"] == "web request received"
     assert services.inspect("closed")["Spec"]["Mode"]["Replicated"]["Replicas"] == 0

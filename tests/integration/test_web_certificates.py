@@ -32,7 +32,7 @@ def test_route_gets_certificate_automatically_and_can_renew_it(
             timeout=90,
         )
         listed = shoald.shoal("web", "ls").stdout
-        assert "until 20" in listed
+        assert "expires 20" in listed
         assert listed.rstrip().endswith("ok")
 
         (before,) = shoald.ask("/shoal/v1/cluster/web")

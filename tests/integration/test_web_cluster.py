@@ -86,14 +86,14 @@ def wait_for_doctor_findings(made: ClusterLab, *findings: tuple[str, str]) -> No
         lines = made.managers[0].shoal("doctor", "--format", "{{json .}}").splitlines()
         return [(one["Node"], one["Text"]) for one in map(json.loads, lines) if one["Topic"] == "web"] == [*findings]
 
-    made.cluster.until(has_findings, f"the doctor says {findings}", timeout=60)
+    made.cluster.until(has_findings, f"the doctor reports {findings}", timeout=60)
 
 
 def wait_for_route_errors(made: ClusterLab, *troubles: str) -> None:
     """Wait until the manager that ran the doctor lists exactly these errors for the route."""
     first = made.managers[0]
     made.cluster.until(
-        lambda: call_host_api(first, ROUTES_PATH)[0]["Troubles"] == [*troubles], f"the list says {troubles}"
+        lambda: call_host_api(first, ROUTES_PATH)[0]["Troubles"] == [*troubles], f"the route's errors are {troubles}"
     )
 
 
@@ -104,7 +104,7 @@ def test_doctor_checks_that_hostnames_reach_cluster(made: ClusterLab, authority:
     wait_for_doctor_findings(made)
 
     authority.tell("add-a", host=f"{name}.", addresses=[OUTSIDE])
-    trouble = f"{name}: the name leads to {OUTSIDE}, where nothing answers at port 80 (Connection refused)"
+    trouble = f"{name}: resolves to {OUTSIDE}, but port 80 does not respond (Connection refused)"
     wait_for_doctor_findings(made, ("", trouble))
     wait_for_route_errors(made, trouble)
 
@@ -116,7 +116,7 @@ def test_doctor_checks_that_hostnames_reach_cluster(made: ClusterLab, authority:
 
     worker = made.workers[0]
     worker.run("nft", BLOCK_HTTPS_RULES)
-    text = "web addresses do not answer at this node: nothing answers at port 443 (Connection refused)"
+    text = "the proxy on this node is unreachable: port 443 does not respond (Connection refused)"
     try:
         wait_for_doctor_findings(made, (worker.name, text))
     finally:
@@ -131,7 +131,9 @@ def test_new_leader_resumes_acme_order_of_previous_leader(made: ClusterLab, auth
         (host.root / f"etc/hold-{step}").touch()
         (host.root / "etc/held").unlink(missing_ok=True)
     create_web_service(made, step)
-    made.cluster.until(lambda: managers_blocked_in_hook(made, step), "a leader is amid the order", timeout=60)
+    made.cluster.until(
+        lambda: managers_blocked_in_hook(made, step), "the leader is blocked in the DNS hook", timeout=60
+    )
     leader = managers_blocked_in_hook(made, step)[0]
     leader.kill()
     others = [host for host in made.managers if host is not leader]

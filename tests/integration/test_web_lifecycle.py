@@ -137,7 +137,7 @@ async def test_keepalive_connection_to_old_process_routes_to_current_tasks(tmp_p
         for client, scheme in ((plain, "http"), (secure, "https")):
             async with client.post(f"{scheme}://{SHOP_ROUTE.host}/last", data=bytes(100_000)) as answer:
                 seen = await answer.json()
-            assert answer.headers["Connection"] == "close", "it is the former process that answers"
+            assert answer.headers["Connection"] == "close", "the old process sent the response"
             assert (seen["task"], seen["length"]) == (TASK_ADDRESSES[1], 100_000)
             assert (seen["headers"]["x-forwarded-proto"], seen["headers"]["x-forwarded-for"]) == (
                 scheme,
@@ -187,7 +187,7 @@ async def test_500_route_changes_drop_no_requests_or_websockets(shop: ProxyTestb
             async with client.get(f"https://www.{host}/9;b") as answer:
                 assert (answer.url.host, (await answer.json())["task"] in TASK_ADDRESSES[2:]) == (host, True)
         await shop.lead(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]))
-        assert (await shop.get(f"https://{host}/9;b")).status == 0, "it is gone with its certificate"
+        assert (await shop.get(f"https://{host}/9;b")).status == 0, "the route and its certificate are removed"
         await socket.send_str("still here")
         assert (await socket.receive_str()).endswith("still here")
     assert failures == []
@@ -277,7 +277,7 @@ async def test_missing_haproxy_is_reported(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.setattr(proxy, "PROGRAM", "no-such-program")
     async with proxy_testbed(tmp_path) as shop:
         await shop.lead(service("s1", SHOP_ROUTE))
-        assert shop.proxy.error == "no-such-program is not installed: `shoald setup` does that"
+        assert shop.proxy.error == "no-such-program is not installed: run `shoald setup` to install it"
 
 
 async def test_rejected_haproxy_config_leaves_existing_routes_working(shop: ProxyTestbed) -> None:
@@ -303,7 +303,7 @@ async def test_restarted_daemon_adopts_running_proxy(shop: ProxyTestbed) -> None
             [service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[1:2])], None, (), lambda address: True
         )
         assert {(await shop.get(URL)).seen["task"] for _ in range(3)} == {TASK_ADDRESSES[1]}, (
-            "before it hears a manager"
+            "endpoints are applied before a manager is reachable"
         )
         await shop.lead(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[:2]))
         assert shop.proxy.processes.pid == process

@@ -129,7 +129,9 @@ async def test_basic_auth_checks_passwords_from_secret(shop: ProxyTestbed, kind:
     for given, status in (("tom:pa ss", 200), ("tom:pa ss", 200), ("tom:x", 401), ("ann:x", 401), ("", 401)):
         assert (await shop.get(SHOP_URL, *(("-u", given) if given else ()))).status == status
     await shop.lead(address)
-    assert (await shop.get(SHOP_URL, "-u", "tom:pa ss")).status == 503, "nobody comes in while nobody is known"
+    assert (await shop.get(SHOP_URL, "-u", "tom:pa ss")).status == 503, (
+        "all requests are rejected while the credentials are unavailable"
+    )
 
 
 async def test_basic_auth_accepts_inline_users(shop: ProxyTestbed) -> None:

@@ -14,22 +14,24 @@ from tests.joins.run import FAULTS, run_joins
 
 def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.joins", description=__doc__)
-    parser.add_argument("--seed", type=int, default=1, help="which joins and faults; the same seed means the same ones")
-    parser.add_argument("--joins", type=int, default=500, help="how many joins and leaves")
-    parser.add_argument("--every", type=int, default=20, help="joins and leaves between two faults")
     parser.add_argument(
-        "--faults", default=",".join(FAULTS), help="kinds of faults, separated by commas; empty for none"
+        "--seed", type=int, default=1, help="random seed; the same seed gives the same joins and faults"
     )
-    parser.add_argument("--logs", type=Path, help="folder of the hosts' logs where it fails (default: a new one)")
+    parser.add_argument("--joins", type=int, default=500, help="number of joins and leaves")
+    parser.add_argument("--every", type=int, default=20, help="number of joins and leaves between faults")
+    parser.add_argument("--faults", default=",".join(FAULTS), help="comma-separated faults to inject; empty for none")
+    parser.add_argument(
+        "--logs", type=Path, help="directory for the hosts' logs on failure (default: a new temporary directory)"
+    )
     given = parser.parse_args()
     # exits normally so that the lab is torn down
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated by a signal"))
     logs = given.logs or Path(tempfile.mkdtemp(prefix="shoal-joins-"))
     try:
         run_joins(
             given.seed, given.joins, faults=[*filter(None, given.faults.split(","))], every=given.every, logs=logs
         )
-    except Exception as error:  # noqa: BLE001 - what is wrong was said
+    except Exception as error:  # noqa: BLE001 - the failure is already logged
         print(f"seed {given.seed}: {error}", file=sys.stderr)
         return 1
     return 0

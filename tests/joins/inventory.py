@@ -34,13 +34,13 @@ def describe_plan_mismatch(found: Iterable[NetworkMember], plan: Plan, down: Ite
     wanted = {(name, tuple(networks)) for name, (host, networks) in plan.guests.items() if host not in down}
     guests = {(member.name, _network_names(member)) for member in found if not member.service}
     if wanted != guests:
-        return f"guests are {sorted(guests)} instead of {sorted(wanted)}"
+        return f"attached containers are {sorted(guests)} instead of {sorted(wanted)}"
     for name, (replicas, networks) in plan.services.items():
         tasks = [_network_names(member) for member in found if member.service == name]
         if tasks != [networks] * replicas:
             return f"tasks of {name} are on {tasks} instead of {replicas} on {networks}"
     if more := {member.service for member in found if member.service} - plan.services.keys():
-        return f"tasks of {more} should be gone"
+        return f"removed services still have tasks: {more}"
     return ""
 
 

@@ -14,7 +14,7 @@ MAX_INITIAL_REPLICAS = 3
 class Event(msgspec.Struct, frozen=True):
     """Describes one change.
 
-    `what` is join, leave, connect or disconnect for an attached container, and create, scale, networks or remove for a service.
+    `action` is join, leave, connect or disconnect for an attached container, and create, scale, networks or remove for a service.
     """
 
     what: str
@@ -31,7 +31,7 @@ class Event(msgspec.Struct, frozen=True):
 class Plan:
     """Generates events and tracks the state that they should produce.
 
-    `guests` maps the name of each attached container to (host, networks). `services` maps each service name to (replicas,
+    `attached` maps the name of each attached container to (host, networks). `services` maps each service name to (replicas,
     networks).
     """
 

@@ -49,7 +49,7 @@ ReceiveHandler = Callable[[Probe, socket.socket], None]
 
 
 class Probes:
-    """Manages a probe for each container. Call `follow` with the current containers before probing."""
+    """Manages a probe for each container. Call `sync` with the current containers before probing."""
 
     def __init__(self) -> None:
         self._probes: dict[str, Probe] = {}

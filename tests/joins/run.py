@@ -84,8 +84,8 @@ class _Run:
     def _sum_up(self) -> None:
         longest, middle = max(self._fresh, default=0), statistics.median(self._fresh or [0])
         self._say(
-            f"{len(self._fresh)} joins and leaves: nothing stale after {middle:.2f} s at the median, {longest:.2f} s at most; "
-            f"{self._asked} questions, {self._visited} visits"
+            f"{len(self._fresh)} joins and leaves: DNS converged in {middle:.2f} s (median), {longest:.2f} s "
+            f"(maximum); {self._asked} DNS queries, {self._visited} echoes"
         )
 
     def _step(self, number: int) -> None:
@@ -155,7 +155,7 @@ class _Run:
             if status == 200:
                 return
             assert "out of sequence" in str(answer), answer
-        raise AssertionError(f"service {name} cannot be updated")
+        raise AssertionError(f"failed to update service {name}")
 
     def _guest(self, name: str) -> NetworkMember:
         return next(member for member in list_members(self._running()) if member.name == name)
@@ -183,7 +183,7 @@ class _Run:
         limit = MAX_STALE_SECONDS * load_factor()
         asked, last = 0.0, list[str]()
         while wrong := self._stale():
-            assert asked < limit, f"{asked:.1f} s after {event}: {wrong[:5]}"
+            assert asked < limit, f"stale DNS records {asked:.1f} s after {event}: {wrong[:5]}"
             asked, last = time.monotonic() - began, wrong
         if asked > MAX_STALE_SECONDS:
             self._say(f"stale for {asked:.1f} s: {last[:5]}")
@@ -196,7 +196,7 @@ class _Run:
             for member in self._probes.members
             if network in member.addresses
         ]
-        found = [f"{name} is {told}" for (_, name), told in self._probes.ask(asked).items() if told]
+        found = [f"{name} resolves to {told}" for (_, name), told in self._probes.ask(asked).items() if told]
         return found + self._stale_tasks()
 
     def _stale_tasks(self) -> list[str]:
@@ -210,7 +210,7 @@ class _Run:
         ]
         told = self._probes.ask([(id, f"tasks.{service}.{network}") for id, service, network in names])
         return [
-            f"tasks.{service}.{network} is {answer} instead of {sorted(allowed.get((service, network), ()))}"
+            f"tasks.{service}.{network} resolves to {answer} instead of {sorted(allowed.get((service, network), ()))}"
             for id, service, network in names
             if set(answer := told.get((id, f"tasks.{service}.{network}")) or ())
             - allowed.get((service, network), set())
@@ -245,7 +245,7 @@ class _Run:
             return not last
 
         try:
-            self._made.cluster.until(is_settled, "everything runs as planned", timeout=SETTLE_TIMEOUT)
+            self._made.cluster.until(is_settled, "the running containers match the plan", timeout=SETTLE_TIMEOUT)
         except LabError:
             raise AssertionError(last) from None
 
@@ -255,7 +255,7 @@ class _Run:
         """Wait until all containers reach each other by address and by name. With `sides`, echoes are sent only within each side."""
         deadline = time.monotonic() + patience * load_factor()
         while wrong := self._wrong(sides):
-            assert time.monotonic() < deadline, f"{len(wrong)} are wrong: {wrong[:6]}"
+            assert time.monotonic() < deadline, f"{len(wrong)} checks failed: {wrong[:6]}"
 
     def _wrong(self, sides: Callable[[NetworkMember], object]) -> list[str]:
         found, services = self._probes.members, service_vips(self._manager())
@@ -277,7 +277,7 @@ class _Run:
         self._asked += len(asked)
         names = {member.id: member.name for member in here}
         return [
-            f"{names[id]} is told that {name} is {told.get((id, name), 'silent')} instead of {want}"
+            f"{names[id]} resolves {name} to {told.get((id, name), 'no response')} instead of {want}"
             for id, name in asked
             if told.get((id, name)) != (want := expected[name.removesuffix(f".{network}")])
         ]
@@ -296,7 +296,7 @@ class _Run:
         self._visited += len(wanted)
         names = {member.id: f"{member.name} on {member.host}" for member in here}
         return [
-            f"{names[id]} finds {found.get((id, address), 'nobody')} at {address} instead of {name}"
+            f"{names[id]} reaches {found.get((id, address), 'nothing')} at {address} instead of {name}"
             for (id, address), name in wanted.items()
             if found.get((id, address)) != name
         ]
@@ -305,7 +305,7 @@ class _Run:
         """Assert that the doctor finds no drift on any node. Retries while a restarted daemon is still reconnecting to a manager."""
         deadline = time.monotonic() + SETTLE_TIMEOUT * load_factor()
         while missing := self._unseen(down) - set(down):
-            assert time.monotonic() < deadline, f"nobody reaches {sorted(missing)}"
+            assert time.monotonic() < deadline, f"the doctor cannot reach {sorted(missing)}"
 
     def _unseen(self, down: Sequence[str]) -> set[str]:
         """Run the doctor, assert that it finds no drift, and return the nodes that it could not reach."""
@@ -322,7 +322,7 @@ class _Run:
         host = self._made.cluster.leader() if kind == "leader" else self._random.choice(self._made.hosts)
         if kind == "manager":
             host = self._random.choice(self._made.managers)
-        self._say(f"fault: {kind} of {host.name}")
+        self._say(f"fault: {kind} on {host.name}")
         match kind:
             case "daemon":
                 host.kill_daemon()

@@ -13,17 +13,17 @@ from tests.kills.run import run_kill_rounds
 
 def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.kills", description=__doc__)
-    parser.add_argument("--seed", type=int, default=1, help="which deeds")
-    parser.add_argument("--rounds", type=int, default=100, help="how many kills")
+    parser.add_argument("--seed", type=int, default=1, help="random seed for the operations")
+    parser.add_argument("--rounds", type=int, default=100, help="number of kills")
     parser.add_argument(
         "--disk",
         type=Path,
         default=TMPFS_DIR,
-        help="where the daemon's folders are; on ext4, xfs and btrfs layers are images",
+        help="parent of the daemon's directories; on ext4, xfs and btrfs, layers are stored as EROFS images",
     )
     given = parser.parse_args()
     run_kill_rounds(given.seed, given.rounds, given.disk)
-    print(f"{given.rounds} kills left everything whole")
+    print(f"the image store is consistent after {given.rounds} kills")
     return 0
 
 

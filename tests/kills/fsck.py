@@ -21,7 +21,7 @@ def _check_blobs(images: Path) -> Iterator[str]:
         with blob.open("rb") as file:
             found = hashlib.file_digest(file, "sha256").hexdigest()
         if found != blob.name:
-            yield f"blob {blob.name} is {found}"
+            yield f"blob {blob.name} has digest {found}"
 
 
 def _check_layers(root: Path) -> Iterator[str]:
@@ -32,9 +32,9 @@ def _check_layers(root: Path) -> Iterator[str]:
             yield f"layer {name} has no blob {layer['digest']}"
         link = root / "layers" / "l" / layer["link"]
         if not link.is_symlink() or link.resolve() != (record.parent / "diff").resolve():
-            yield f"layer {name} is not found by its link {layer['link']}"
+            yield f"layer {name} has a missing or wrong link {layer['link']}"
         if layer["parent"] and not (root / "layers" / _hex(layer["parent"])).exists():
-            yield f"layer {name} stands on {layer['parent']}, which is not there"
+            yield f"the parent {layer['parent']} of layer {name} does not exist"
 
 
 def _check_images(images: Path, layers: Path) -> Iterator[str]:
@@ -51,7 +51,7 @@ def _check_images(images: Path, layers: Path) -> Iterator[str]:
                 yield f"image {image} has no layer {chain}"
     for tag, image in _read_tags(images).items():
         if _hex(image) not in records:
-            yield f"{tag} names {image}, which is not there"
+            yield f"tag {tag} points to image {image}, which does not exist"
 
 
 def _read_tags(images: Path) -> dict[str, str]:

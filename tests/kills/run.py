@@ -44,7 +44,7 @@ def run_kill_rounds(seed: int, rounds: int, disk: Path = TMPFS_DIR) -> None:
 
 def _time_uninterrupted(work: ImageWorkload, kind: str) -> float:
     begin = time.monotonic()
-    assert work.do(kind).wait(120) == 0, f"{kind} fails"
+    assert work.do(kind).wait(120) == 0, f"{kind} failed"
     return time.monotonic() - begin
 
 

@@ -23,7 +23,7 @@ _DOCKERFILE = (
 
 
 class ImageWorkload:
-    """Starts image operations. `do` returns the client process for one of `kinds`, which may fail when the daemon is killed."""
+    """Starts image operations. `start` returns the client process for one of `kinds`, which may fail when the daemon is killed."""
 
     def __init__(self, node: Daemon, folder: Path, rng: random.Random) -> None:
         self._node = node

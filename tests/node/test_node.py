@@ -38,4 +38,4 @@ def test_nodejs_client_suite_passes(shoald: Daemon, client: str) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
     for helper in shoald.docker("ps", "-aq", "--filter", f"ancestor={REAPER_IMAGE}").split():
         shoald.docker("rm", "-f", helper)
-    until(lambda: not shoald.docker("ps", "-aq"), "nothing is left")
+    until(lambda: not shoald.docker("ps", "-aq"), "all containers are removed")

@@ -96,7 +96,7 @@ class Simulation:
                 self.commit(*batch.changes)
             except VersionConflict:
                 self.queue.retry(batch)
-        raise AssertionError("the loops do not come to rest")
+        raise AssertionError("the control loops did not converge")
 
     def advance(self, seconds: float) -> None:
         """Advance virtual time, and run the control loops and the workers at each scheduled wakeup."""

@@ -46,7 +46,7 @@ class CommittedState:
 
 
 class Host:
-    """Models a machine whose clock has a random offset and drift. It is frozen until the time `frozen`, but its clock keeps running."""
+    """Models a machine whose clock has a random offset and drift. It is frozen until `frozen_until`, but its clock keeps running."""
 
     def __init__(self, world: FencingWorld, name: str) -> None:
         self.world, self.name = world, name
@@ -144,7 +144,7 @@ class Session:
 
 
 class Worker(Host):
-    """Models a worker. `writes` is true while its task that mounts the volume runs.
+    """Models a worker. `is_writing` is true while its task that mounts the volume runs.
 
     The watchdog keeps running when the daemon is dead, and pauses only when the whole host is frozen.
     """
@@ -366,6 +366,6 @@ class FencingWorld:
 
     def validate(self) -> None:
         writers = [worker.name for worker in self.workers if worker.writes and worker.moves]
-        assert len(writers) < 2, f"{' and '.join(writers)} write at {self.now:.1f} s"
+        assert len(writers) < 2, f"{' and '.join(writers)} write concurrently at {self.now:.1f} s"
         for name in writers:
             self.written[name] += 1

@@ -32,7 +32,7 @@ class SafetyChecks:
             f"two different entries are applied at {entry.index}"
         )
         assert self.committed.setdefault(entry.index, entry) == entry, (
-            f"what is applied at {entry.index} is not committed"
+            f"the entry applied at {entry.index} is not the committed one"
         )
         self.committed_in.setdefault(entry.index, term)
 
@@ -59,10 +59,10 @@ class SafetyChecks:
         for entry in entries:
             known = self.entries.setdefault((entry.index, entry.term), (entry, before))
             assert known == (entry, before), f"log matching: {member.id} differs at {entry.index} in term {entry.term}"
-            assert entry.term >= before, "terms in a log go back"
+            assert entry.term >= before, "terms in a log decrease"
             if entry.index <= commit:
                 first = self.committed.setdefault(entry.index, entry)
-                assert first == entry, f"{member.id} commits another entry at {entry.index}"
+                assert first == entry, f"{member.id} commits a different entry at {entry.index}"
                 self.committed_in.setdefault(entry.index, state.term)
             before = entry.term
 
@@ -102,11 +102,13 @@ class ClientHistory:
         return self._floor
 
     def write_ended(self, operation: int, begun: int, index: int) -> None:
-        assert index > begun, f"write {operation} at {index} falls behind an operation at {begun} that ended before it"
+        assert index > begun, (
+            f"write {operation} at {index} is ordered before an operation at {begun} that finished before it started"
+        )
         self.acknowledged[operation] = index
         self._floor = max(self._floor, index)
 
     def read_ended(self, begun: int, index: int) -> None:
-        assert index >= begun, f"a read at {index} misses what was acknowledged at {begun} before it began"
+        assert index >= begun, f"stale read at {index}: index {begun} was acknowledged before the read started"
         self.reads += 1
         self._floor = max(self._floor, index)

@@ -42,7 +42,7 @@ class Disk:
         return PersistedState(self.hard_state, self.snapshot, entries)
 
     def write(self, ready: Ready) -> None:
-        assert ready.hard_state.term >= self.hard_state.term, "the term on disk goes back"
+        assert ready.hard_state.term >= self.hard_state.term, "the term on disk decreased"
         self.hard_state = ready.hard_state
         if ready.snapshot is not None:
             self.snapshot = ready.snapshot
@@ -196,7 +196,7 @@ class Member:
             message = msgspec.structs.replace(message, snapshot=self.disk.snapshot)
         if isinstance(message, VoteReply) and message.granted and not message.pre:
             self.world.checks.vote(message.sender + self.incarnation, message.term, message.to)
-        self.world.carry(message)
+        self.world.transmit(message)
 
     def _apply(self, entry: Entry) -> None:
         assert self.core is not None
@@ -211,7 +211,7 @@ class Member:
         ready = [operation for index, operation in self.waiting_reads if index <= self.applied]
         self.waiting_reads = [(index, o) for index, o in self.waiting_reads if index > self.applied]
         for operation in ready:
-            self.world.answer_read(self, operation)
+            self.world.complete_read(self, operation)
 
     def _compact(self) -> None:
         if self.core is None or self.in_flight is not None:

@@ -72,7 +72,7 @@ class RaftWorld:
 
     # -- network
 
-    def carry(self, message: Message) -> None:
+    def transmit(self, message: Message) -> None:
         if (message.sender, message.to) in self.cut or self.rng.random() < self.loss:
             return
         sender = self.members[message.sender]
@@ -114,11 +114,11 @@ class RaftWorld:
             del self._writes[number]
             self.history.write_ended(number, operation.begun, member.machine.done[number])
 
-    def answer_read(self, member: Member, operation: Operation) -> None:
+    def complete_read(self, member: Member, operation: Operation) -> None:
         expected: dict[str, int] = {}
         for index in range(1, member.applied + 1):
             self._replay(index, expected)
-        assert member.machine.values == expected, "a member's state is not that of the log"
+        assert member.machine.values == expected, "a member's state does not match the log"
         self.history.read_ended(operation.begun, member.applied)
 
     def _replay(self, index: int, values: dict[str, int]) -> None:
@@ -288,7 +288,7 @@ class RaftWorld:
                 self.change()
             elif self._converged():
                 return
-        raise AssertionError("the group does not recover")
+        raise AssertionError("the group did not recover")
 
     def _converged(self) -> bool:
         leader = next((m for m in self.members.values() if m.leads and m.core), None)

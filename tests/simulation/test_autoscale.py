@@ -32,7 +32,7 @@ class AutoscaleWorld:
         self.curve = curve
         self.time = 0
         self.silent: set[str] = set()  # nodes that send no load report
-        self.queue: float | str = "no answer"  # value or error from the rule's metric URL
+        self.queue: float | str = "timed out"  # value or error from the rule's metric URL
         self.visits: dict[str, float] = {}  # time of each node's last request to the route
         self.numbers: list[int] = []  # replica count after each poll
         self.short = 0  # polls at which the load exceeded capacity
@@ -115,15 +115,15 @@ def test_recorded_load_scales_up_quickly_without_overprovisioning(name: str) -> 
     before = 0.0
     for load in loads:
         world.play(MINUTE)
-        assert load / world.number <= 0.55, "after a minute tasks use what they should, or a tenth more"
+        assert load / world.number <= 0.55, "after a minute, utilization must be within 10% of the target"
         world.play(4 * MINUTE)
         assert world.number <= max(DEFAULT_RULE.min, ceil(max(load, before) / 0.45)), (
-            "what is over for longer keeps no task"
+            "load that ended before the scale-down window must not keep tasks running"
         )
         before = load
     falls = [look for look, (one, other) in enumerate(pairwise(world.numbers), 1) if other < one]
     assert all(min(world.numbers[look - 29 : look]) >= world.numbers[look - 1] for look in falls), (
-        "no task ends that came just now"
+        "recently added tasks must not be removed"
     )
     assert falls
     assert world.short < len(world.numbers) / 100
@@ -184,7 +184,7 @@ def test_missing_load_reports_and_lost_node_do_not_scale_down() -> None:
     service = world.cluster.service("web")
     assert world.number == number
     assert service.scaling
-    assert service.scaling.error == "node0, node1, node2: does not say what its tasks use"
+    assert service.scaling.error == "node0, node1, node2: no task metrics received"
     world.silent.clear()
     world.cluster.set_node("node0", state="down")
     world.play(MINUTE * 10)
@@ -201,7 +201,7 @@ def test_nodes_without_autoscale_support_are_reported() -> None:
     world.play(MINUTE)
     scaling = world.cluster.service("web").scaling
     assert scaling
-    assert "of an earlier release" in scaling.error
+    assert "older release that does not report task metrics" in scaling.error
     assert world.number == 2
 
 
@@ -220,11 +220,11 @@ def test_metric_url_scales_to_and_from_zero() -> None:
     world.queue = 1.0
     world.play(POLL_INTERVAL)
     assert world.number == 1
-    world.queue = "no answer within 3 seconds"
+    world.queue = "timed out after 3 seconds"
     world.play(MINUTE * 10)
     scaling = world.cluster.service("web").scaling
     assert scaling
-    assert (world.number, scaling.error) == (1, "http://queue/length: no answer within 3 seconds")
+    assert (world.number, scaling.error) == (1, "http://queue/length: timed out after 3 seconds")
 
 
 def test_request_at_any_node_wakes_service_which_scales_to_zero_when_idle() -> None:
@@ -242,7 +242,7 @@ def test_request_at_any_node_wakes_service_which_scales_to_zero_when_idle() -> N
     assert world.number == 4
     world.silent = {"node0"}
     world.play(10 * MINUTE)
-    assert world.number >= 1, "people may be at a node that does not say"
+    assert world.number >= 1, "a node that does not report may still be receiving requests"
     world.silent.clear()
     world.play(6 * MINUTE)
     assert world.number == 0

@@ -70,7 +70,7 @@ def moves_in_progress(sim: Simulation) -> list[Task]:
 
 
 def after_each_commit(sim: Simulation, look: Callable[[], None]) -> None:
-    """Call `look` after every commit."""
+    """Call `callback` after every commit."""
     commit = sim.commit
 
     def commit_and_notify(*changes: object) -> None:
@@ -89,7 +89,9 @@ def wait_until_balanced(sim: Simulation, seconds: int = 600) -> None:
     before = {task.id: task.desired_state for task in sim.view.all(Task)}
     request_rebalance(sim)
     sim.advance(60)
-    assert {task.id: task.desired_state for task in sim.view.all(Task)} == before, "no task moves to and fro"
+    assert {task.id: task.desired_state for task in sim.view.all(Task)} == before, (
+        "a second rebalance must not move any task"
+    )
 
 
 @pytest.fixture
@@ -105,7 +107,7 @@ def test_tasks_move_to_a_new_node_while_all_replicas_serve(sim: Simulation) -> N
     sim.advance(5)
     sim.add_node("node2")
     sim.advance(60)
-    assert tasks_per_node(sim) == [3, 3], "nobody asked for more"
+    assert tasks_per_node(sim) == [3, 3], "tasks must not move until a rebalance is requested"
     planned = plan_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
     assert [move.node_id for move in planned] == ["node2", "node2"]
 
@@ -114,7 +116,7 @@ def test_tasks_move_to_a_new_node_while_all_replicas_serve(sim: Simulation) -> N
     request_rebalance(sim)
     wait_until_balanced(sim)
     assert tasks_per_node(sim) == [2, 2, 2]
-    assert (min(most), max(most)) == (6, 8), "no more at a time than in an update"
+    assert (min(most), max(most)) == (6, 8), "concurrent moves must not exceed the update parallelism"
 
 
 def test_no_extra_moves_when_spreading_one_service_balances_nodes(sim: Simulation) -> None:
@@ -195,10 +197,10 @@ def test_failed_replacement_leaves_old_task_running(sim: Simulation) -> None:
     request_rebalance(sim)
     sim.advance(60)
     assert (cluster_of(sim).rebalancing_since, min(least)) == (None, 6)
-    assert len([task for task in sim.tasks("web") if task.replaces]) == 2, "it is tried once"
+    assert len([task for task in sim.tasks("web") if task.replaces]) == 2, "a failed move must not be retried"
 
 
-@pytest.mark.parametrize("event", ["the node is lost", "the old one's node is lost", "an update", "another leader"])
+@pytest.mark.parametrize("event", ["new node lost", "old node lost", "service update", "leader change"])
 def test_interrupted_rebalance_leaves_one_task_per_slot(sim: Simulation, event: str) -> None:
     sim.create("web", service_spec())
     sim.advance(5)
@@ -208,13 +210,13 @@ def test_interrupted_rebalance_leaves_one_task_per_slot(sim: Simulation, event: 
     (first, *_) = (task for task in sim.view.all(Task) if task.replaces)
     old = sim.view.get(Task, first.replaces)
     assert old is not None
-    if event == "an update":
+    if event == "service update":
         sim.update("web", service_spec(task_template=template("web:2")))
-    elif event == "another leader":
+    elif event == "leader change":
         sim.queue = WorkQueue(all_loops(sim.new_id, heartbeat_age=sim.silence))
         sim.queue.start(sim.view)
     else:
-        sim.set_node("node2" if event == "the node is lost" else old.node_id, state="down")
+        sim.set_node("node2" if event == "new node lost" else old.node_id, state="down")
     sim.advance(120)
     request_rebalance(sim)  # rebalancing skips services that are being updated
     wait_until_balanced(sim)

@@ -21,7 +21,7 @@ DIGESTS = [f"sha256:{n:064}" for n in range(6)]
 
 
 class ReplicationWorld:
-    """Simulates the nodes. `has` maps each digest to the nodes that actually store it, including nodes that are down."""
+    """Simulates the nodes. `holders` maps each digest to the nodes that actually store it, including nodes that are down."""
 
     def __init__(self, store: StateStore, seed: int, copies: int) -> None:
         self.store = store
@@ -94,7 +94,7 @@ class ReplicationWorld:
         return all(has - {id} for has in self.has.values())
 
     def check(self) -> None:
-        assert all(self.has.values()), "bytes were lost though no node with them was removed"
+        assert all(self.has.values()), "a blob was lost although no node with its last replica was removed"
 
     async def heal(self) -> None:
         events = self.store.watch()

@@ -84,7 +84,7 @@ def test_an_update_waits_for_approval_after_its_canary(cluster: Simulation, orde
     assert running_images(cluster) == ["web:1", "web:1", "web:2"]
     assert (update_state(cluster), update_message(cluster)) == (
         "paused",
-        "1 of 3 tasks has the new version, the others wait for approval: shoal service approve web",
+        "1 of 3 tasks has the new version; the rest are waiting for approval: shoal service approve web",
     )
     assert (cluster.health().state, cluster.health().ready, cluster.health().reason) == (
         "well",
@@ -98,7 +98,7 @@ def test_an_update_waits_for_approval_after_its_canary(cluster: Simulation, orde
 
 def test_update_continues_automatically_after_quiet_period(cluster: Simulation) -> None:
     deploy_versions(cluster, spec("web:1"), spec("web:2", quiet=QUIET_PERIOD))
-    assert "the others follow at " in update_message(cluster)
+    assert "the rest will be updated at " in update_message(cluster)
     assert (update_state(cluster), cluster.health().state, cluster.health().reason) == (
         "updating",
         "changing",
@@ -173,7 +173,7 @@ def test_tasks_created_during_canary_use_stable_version(cluster: Simulation) -> 
     """Covers tasks created by scaling, by a task failure and by the loss of a node."""
     deploy_versions(cluster, spec("web:1"), spec("web:2"), spec("web:2", replicas=6))
     assert running_images(cluster) == ["web:1"] * 5 + ["web:2"]
-    assert update_message(cluster).startswith("1 of 6 tasks has the new version, the others wait for approval")
+    assert update_message(cluster).startswith("1 of 6 tasks has the new version; the rest are waiting for approval")
     old = next(task for task in cluster.running("web") if task.spec_version != cluster.service("web").spec_version)
     cluster.report(old, TaskState.FAILED)
     cluster.advance(30)
@@ -237,7 +237,7 @@ def test_resumed_update_awaits_approval_again(cluster: Simulation) -> None:
     assert "due to failure" in update_message(cluster)
     cluster.update("web", spec("web:2"))
     cluster.advance(30)
-    assert (running_images(cluster), "wait for approval" in update_message(cluster)) == (
+    assert (running_images(cluster), "waiting for approval" in update_message(cluster)) == (
         ["web:1", "web:1", "web:2"],
         True,
     )
@@ -297,7 +297,7 @@ def test_global_service_keeps_one_canary_through_node_changes(cluster: Simulatio
 def test_scaling_down_does_not_approve_a_canary(cluster: Simulation, tasks: int, replicas: int) -> None:
     deploy_versions(cluster, spec("web:1"), spec("web:2", tasks=tasks), spec("web:2", replicas, tasks=tasks))
     assert running_images(cluster) == ["web:1"] + ["web:2"] * (replicas - 1)
-    assert "wait for approval" in update_message(cluster)
+    assert "waiting for approval" in update_message(cluster)
     assert cluster.health().state == "well"
     cluster.update("web", spec("web:2", 4, tasks=tasks))
     cluster.advance(30)

@@ -71,12 +71,12 @@ def test_tasks_are_prepared_and_wait_for_missing_dependency(cluster: Simulation)
     cluster.create("web", spec("web", dependency("db")))
     cluster.work()
     assert task_states(cluster, "web") == ["ready"] * 2
-    assert status_reason(cluster, "web") == "waits for db, which does not exist: create it"
+    assert status_reason(cluster, "web") == "waiting for db, which does not exist: create it"
     cluster.create("db", spec("db"))
-    assert status_reason(cluster, "web") == "waits for db to start"
+    assert status_reason(cluster, "web") == "waiting for db to start"
     cluster.commit(Put(replace(cluster.service("db"), stopped=True)))
     cluster.work()
-    assert status_reason(cluster, "web") == "waits for db to start, which is stopped: start it"
+    assert status_reason(cluster, "web") == "waiting for db to start, which is stopped: start it"
     cluster.commit(Put(replace(cluster.service("db"), stopped=False)))
     cluster.settle()
     cluster.work()
@@ -123,7 +123,7 @@ def test_started_condition_is_met_before_healthy_condition(cluster: Simulation) 
             cluster.step(task)
         cluster.settle()
     assert (task_states(cluster, "early"), task_states(cluster, "late")) == (["running"] * 2, ["ready"] * 2)
-    assert status_reason(cluster, "late") == "waits for db to be healthy"
+    assert status_reason(cluster, "late") == "waiting for db to be healthy"
     cluster.work()
     assert task_states(cluster, "late") == ["running"] * 2
 
@@ -140,7 +140,7 @@ def test_completed_condition_waits_for_migration_to_succeed(cluster: Simulation,
     cluster.create("web", spec("web", dependency("migrate", "completed")))
     cluster.work()
     assert task_states(cluster, "web") == ["ready"] * 2
-    assert status_reason(cluster, "web") == "waits for migrate to complete: no reason is known"
+    assert status_reason(cluster, "web") == "waiting for migrate to complete: unknown error"
     broken = False
     for _ in range(20):
         cluster.advance(2)
@@ -161,7 +161,7 @@ def test_update_waits_for_update_of_dependency(cluster: Simulation) -> None:
     )
     cluster.work()
     assert (running_versions(cluster, "db"), running_versions(cluster, "web")) == ([2, 2], [1, 1])
-    assert status_reason(cluster, "web") == "waits for db to be healthy"
+    assert status_reason(cluster, "web") == "waiting for db to be healthy"
     cluster.advance(5)
     assert running_versions(cluster, "web") == [2, 2]
     status = cluster.service("web").update_status
@@ -258,11 +258,11 @@ def test_dependency_order_holds_across_leader_changes(seed: int) -> None:
 
 
 class CountingView(LiveView):
-    looked = 0
+    objects_read = 0
 
     def find(self, kind: Any, index: str, key: str) -> Any:
         found = super().find(kind, index, key)
-        type(self).looked += len(found)
+        type(self).objects_read += len(found)
         return found
 
 
@@ -273,9 +273,9 @@ def test_dependency_check_cost_is_independent_of_task_count(cluster: Simulation)
     web = view.get(Service, "web")
     assert web is not None
     assert first_unmet_dependency(view, web) == dependency("db", "healthy")
-    assert CountingView.looked == 1, "the service db, and none of its tasks"
+    assert CountingView.objects_read == 1, "only the service db may be read, not its tasks"
     assert assess_health(view, cluster.service("db")).desired == 100
-    assert CountingView.looked == 1
+    assert CountingView.objects_read == 1
 
 
 def run_migration(cluster: Simulation, result: TaskState) -> None:

@@ -100,4 +100,4 @@ def test_volume_never_has_two_writers(seed: int, tmp_path: Path, monkeypatch: py
     simulate(world, 300, faults=False)
     before = sum(world.written.values())
     simulate(world, 5, faults=False)
-    assert sum(world.written.values()) > before, "once all is well, somebody writes"
+    assert sum(world.written.values()) > before, "writes must resume once all faults are healed"

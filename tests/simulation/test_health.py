@@ -89,7 +89,7 @@ def cluster() -> Simulation:
             spec(),
             "runs completes",
             ServiceHealth(
-                "changing", "its last task ended, and another one follows", desired=2, running=1, ready=1, done=0
+                "changing", "last task exited, starting a replacement", desired=2, running=1, ready=1, done=0
             ),
         ),
         (spec(), "runs fails waits", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),

@@ -84,14 +84,14 @@ class LeasedLog(MemoryLog):
 
 
 class UnavailableRemote:
-    """Stands in for every remote dependency. Each call increments `asked` and raises Unavailable."""
+    """Stands in for every remote dependency. Each call increments `calls` and raises Unavailable."""
 
     def __init__(self) -> None:
         self.asked = 0
 
     async def __call__(self, *_: object, **__: object) -> Any:
         self.asked += 1
-        raise Unavailable("no answer")
+        raise Unavailable("timed out")
 
     txn = __call__
 
@@ -141,13 +141,15 @@ def test_lease_expiry_at_any_time_does_not_starve_event_loop(seed_: int) -> None
             )
             await store.commit([Put(receiver), Put(stack), Put(account)])
             work = leader_components(store, log, loop, away)
-            assert work.keys() == modules_awaiting_leadership(), "each of them has to be tried here"
+            assert work.keys() == modules_awaiting_leadership(), (
+                "every leader-only component must be covered by this test"
+            )
             tasks = [group.create_task(each(), name=name) for name, each in work.items()]
             for _ in range(LEASE_COUNT):
                 log.lead(LEASE_DURATION)
                 await log.wait_for_leadership(False)
                 await asyncio.sleep(1.0)
-            assert away.asked > LEASE_COUNT, "they work while they lead"
+            assert away.asked > LEASE_COUNT, "the components must do work while this manager is the leader"
             for task in tasks:
                 task.cancel()
 

@@ -146,7 +146,7 @@ def test_slot_stays_on_the_node_with_its_volume(cluster: Simulation) -> None:
 
     scale(cluster, 1)
     cluster.work()
-    assert slots(cluster)[-1] == 1, "the highest numbers go, wherever they are"
+    assert slots(cluster)[-1] == 1, "the highest slots are removed, regardless of their nodes"
     scale(cluster, 3)
     cluster.work()
     assert {task.slot: task.node_id for task in cluster.running("db")} == homes
@@ -182,12 +182,12 @@ def test_member_is_reprovisioned_with_empty_volume_if_its_node_is_down(cluster: 
     cluster.set_node(homes[2], state="down")
     cluster.advance(29)
     [waiting] = [task for task in cluster.tasks("db") if not task.node_id]
-    said = f"on node {homes[2]}, which is down, and an empty one takes its place after 30s"
+    said = f"on node {homes[2]}, which is down, and will fail over to an empty volume after 30s"
     assert (said if spare else "max replicas per node") in waiting.status.err
     cluster.advance(2)
     [home] = cluster.view.find(VolumePlacement, "name", "data-2")
     assert (home.released, home.epoch) == ((False, 2) if spare else (True, 1))
-    assert homes[2] in {home.primary, *home.states}, "it has to hear of it"
+    assert homes[2] in {home.primary, *home.states}, "the original node must still receive the placement"
     cluster.set_node(homes[2], state="ready")
     cluster.advance(60)
     after = {task.slot: task.node_id for task in cluster.running("db")}
@@ -218,7 +218,7 @@ def test_update_waits_while_another_replica_is_unhealthy(cluster: Simulation) ->
     cluster.advance(600)
     assert {slot: running_images(cluster)[slot] for slot in (1, 3)} == {1: "db:1", 3: "db:1"}
     now = assess_health(cluster.view, cluster.service("db"))
-    said = f"waits for db.2 to be healthy: no suitable node (volume data-2 is on node {homes[2]}, which is down"
+    said = f"waiting for db.2 to be healthy: no suitable node (volume data-2 is on node {homes[2]}, which is down"
     assert (now.state, now.reason[: len(said)]) == ("troubled", said)
     [first] = [task for task in cluster.running("db") if task.slot == 1]
     assert said in task_status_message(cluster.view, first)
@@ -255,13 +255,15 @@ def test_replicas_leave_drained_nodes_one_at_a_time(cluster: Simulation) -> None
     for slot in (1, 2):
         cluster.set_node(at[slot], availability="drain")
     cluster.advance(60)
-    assert {task.slot: task.node_id for task in cluster.running("db")} == at, "one is not healthy: the others stay"
+    assert {task.slot: task.node_id for task in cluster.running("db")} == at, (
+        "no replica may move while another is unhealthy"
+    )
     [first] = [task for task in cluster.running("db") if task.slot == 1]
-    assert task_status_message(cluster.view, first) == "waits for db.3 to be healthy: its health check fails"
+    assert task_status_message(cluster.view, first) == "waiting for db.3 to be healthy: health check is failing"
 
     report_health(cluster, last, healthy=True)
     left = [task for task in cluster.tasks("db") if task.desired_state is TaskState.SHUTDOWN]
-    assert [task.slot for task in left] == [1], "the others wait for it"
+    assert [task.slot for task in left] == [1], "the other replicas must wait for the first"
     cluster.advance(60)
     after = {task.slot: task.node_id for task in cluster.running("db")}
     assert after[3] == at[3]
@@ -282,7 +284,7 @@ def test_volumes_leave_drained_node_only_while_other_members_are_healthy(cluster
             for volume in volumes:
                 volume.work()
             ended = 3 - len(cluster.running("db"))
-            assert ended <= 1, "members end one after another"
+            assert ended <= 1, "members must stop one at a time"
             cluster.advance(5)
 
     run_rounds(3)

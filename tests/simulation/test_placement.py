@@ -135,7 +135,7 @@ def test_full_network_reports_error_and_recovers(cluster: Simulation) -> None:
     cluster.create("web", spec_on_network(8))
     cluster.work()
     assert len(cluster.running("web")) == 4  # 8 addresses minus network, gateway, VIP and broadcast
-    assert errors(cluster) == {"no address is free on network net: remove tasks or use a larger subnet"}
+    assert errors(cluster) == {"no available addresses on network net: remove tasks or use a larger subnet"}
     cluster.create("other", spec_on_network(1, "other"))
     cluster.work()
     assert cluster.running("other") == []
@@ -177,7 +177,7 @@ def test_cpu_reservations_limit_placement(cluster: Simulation) -> None:
     reserved = ResourceRequirements(reservations=Reservation(nano_cpus=3 * 10**9))
     cluster.create("web", spec(5, resources=reserved))
     assert sorted(tasks_per_node(cluster)) == ["", "node0", "node1", "node2"]
-    assert errors(cluster) == {"no suitable node (CPUs: wants 3, at most 1 free)"}
+    assert errors(cluster) == {"no suitable node (insufficient CPUs: 3 requested, at most 1 available)"}
     cluster.add_node("node3")
     cluster.settle()
     assert tasks_per_node(cluster)["node3"] == 1
@@ -186,7 +186,7 @@ def test_cpu_reservations_limit_placement(cluster: Simulation) -> None:
 def test_missing_generic_resource_blocks_placement(cluster: Simulation) -> None:
     wanted = GenericResource(discrete=DiscreteGenericResource(kind="gpu", value=1))
     cluster.create("web", spec(1, resources=ResourceRequirements(reservations=Reservation(generic_resources=[wanted]))))
-    assert errors(cluster) == {"no suitable node (gpu: wants 1, none free)"}
+    assert errors(cluster) == {"no suitable node (insufficient gpu: 1 requested, none available)"}
 
 
 def test_free_capacity_in_pending_error_refreshes_once_a_minute(cluster: Simulation) -> None:
@@ -202,28 +202,28 @@ def test_free_capacity_in_pending_error_refreshes_once_a_minute(cluster: Simulat
     first = errors(cluster)
     cluster.update("others", spec_with_reservation("others", 2, 0))
     cluster.work()
-    assert errors(cluster) == first == {"no suitable node (CPUs: wants 5, at most 2 free)"}
+    assert errors(cluster) == first == {"no suitable node (insufficient CPUs: 5 requested, at most 2 available)"}
     cluster.advance(60)
-    assert errors(cluster) == {"no suitable node (CPUs: wants 5, at most 4 free)"}
+    assert errors(cluster) == {"no suitable node (insufficient CPUs: 5 requested, at most 4 available)"}
 
 
 def test_host_ports_are_taken_once_on_each_node(cluster: Simulation) -> None:
     ports = [PortConfig(target_port=80, published_port=8080, publish_mode="host")]
     cluster.create("web", replace(spec(4), endpoint_spec=EndpointSpec(ports=ports)))
     assert sorted(tasks_per_node(cluster)) == ["", "node0", "node1", "node2"]
-    assert errors(cluster) == {"no suitable node (other tasks have port 8080/tcp on 3 nodes)"}
+    assert errors(cluster) == {"no suitable node (host-mode port 8080/tcp already in use on 3 nodes)"}
 
 
 def test_replicas_on_one_node_are_limited(cluster: Simulation) -> None:
     cluster.create("web", spec(4, placement=Placement(max_replicas=1)))
     assert sorted(tasks_per_node(cluster)) == ["", "node0", "node1", "node2"]
-    assert errors(cluster) == {"no suitable node (max replicas per node: 3 nodes have 1 task)"}
+    assert errors(cluster) == {"no suitable node (max replicas per node limit reached: 3 nodes have 1 task)"}
 
 
 def test_scheduling_error_lists_every_reason(cluster: Simulation) -> None:
     cluster.set_node("node2", availability="drain")
     cluster.create("web", spec(1, placement=Placement(constraints=["node.labels.zone == b"])))
-    expected = "no suitable node (2 nodes without node.labels.zone == b; 1 node is drained)"
+    expected = "no suitable node (constraint node.labels.zone == b not satisfied on 2 nodes; 1 node is drained)"
     assert errors(cluster) == {expected}
     assert (cluster.health().state, cluster.health().reason) == ("troubled", expected)
 
@@ -256,14 +256,14 @@ def test_pinned_service_stays_on_its_node_and_reports_reason() -> None:
     cluster = Simulation()
     for name in ("laptop", "other"):
         cluster.add_node(name)
-    pin = NodePin(node_id="laptop", reason="./data is a folder of node laptop")
+    pin = NodePin(node_id="laptop", reason="./data is a directory on node laptop")
     cluster.create("web", ServiceSpec(name="web", task_template=template(placement=Placement(pinned=pin))))
     cluster.work()
     assert [task.node_id for task in cluster.running("web")] == ["laptop"]
     cluster.set_node("laptop", availability="drain")
     cluster.work()
     errors = [task.status.err for task in cluster.tasks("web") if task.status.err]
-    assert errors == ["no suitable node (./data is a folder of node laptop; 1 node is drained)"]
+    assert errors == ["no suitable node (./data is a directory on node laptop; 1 node is drained)"]
 
 
 def test_tasks_are_placed_on_node_with_external_volume(cluster: Simulation) -> None:
@@ -275,7 +275,7 @@ def test_tasks_are_placed_on_node_with_external_volume(cluster: Simulation) -> N
     wanted = spec(2)
     container = replace(wanted.task_template.container_spec or ContainerSpec(), mounts=[mount])
     cluster.create("web", replace(wanted, task_template=replace(wanted.task_template, container_spec=container)))
-    assert errors(cluster) == {"no suitable node (no node has the external volume old)"}
+    assert errors(cluster) == {"no suitable node (external volume old not found on any node)"}
     node = cluster.view.get(Node, "node1")
     assert node is not None
     cluster.commit(Put(replace(node, description=replace(node.description, volumes=["old"]))))

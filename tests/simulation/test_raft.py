@@ -20,7 +20,7 @@ def simulate_seed(seed: int) -> RaftWorld:
         world.run(500)
         world.ordeal(STEPS)
         world.recover()
-        assert not world.lost(), "acknowledged writes are lost"
+        assert not world.lost(), "acknowledged writes were lost"
     except AssertionError as failure:
         raise AssertionError(f"seed {seed}, time {world.now}: {failure}") from failure
     return world
@@ -32,8 +32,8 @@ def test_raft_is_safe_and_recovers_under_random_faults(first: int) -> None:
         simulate_seed(int(os.environ["SHOAL_RAFT_SEED"]))
         return
     worlds = [simulate_seed(seed) for seed in range(first, min(first + SEEDS_PER_TEST, SEED_COUNT))]
-    assert sum(len(world.history.acknowledged) for world in worlds) > 10 * len(worlds), "hardly anything was committed"
-    assert sum(world.history.reads for world in worlds) > len(worlds), "hardly anything was read"
+    assert sum(len(world.history.acknowledged) for world in worlds) > 10 * len(worlds), "too few writes were committed"
+    assert sum(world.history.reads for world in worlds) > len(worlds), "too few reads completed"
 
 
 def test_simulation_is_deterministic_for_a_seed() -> None:

@@ -150,7 +150,7 @@ def test_waiting_task_reports_previous_error_and_next_attempt_time(cluster: Simu
     waiting = cluster.tasks("web")[-1]
     shown = serializers.task_json(cluster.view, waiting)
     assert (shown["DesiredState"], shown["Status"]["State"]) == ("pending", "pending")
-    assert shown["Status"]["Err"] == "No such image: web:1; next try at 00:01:00 UTC"
+    assert shown["Status"]["Err"] == "No such image: web:1; retrying at 00:01:00 UTC"
     cluster.advance(2 * MINUTE)
     [running] = cluster.running("web")
     assert "Err" not in serializers.task_json(cluster.view, running)["Status"]

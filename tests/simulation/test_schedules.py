@@ -255,4 +255,4 @@ def test_global_job_run_fails_instead_of_waiting_for_down_node() -> None:
     cluster.busy = False
     cluster.advance(60)
     [run] = cluster.runs()
-    assert (run.state, run.err) == (FAILED, "its node is down")
+    assert (run.state, run.err) == (FAILED, "node is down")

@@ -52,7 +52,7 @@ def test_scaling_up_and_down(cluster: Simulation) -> None:
     assert sorted(task.slot for task in cluster.running("web")) == [1, 2, 3, 4, 5, 6, 7]
     scale(cluster, 2)
     assert len(cluster.running("web")) == 2
-    assert len(cluster.tasks("web")) == 2, "records of removed slots are gone"
+    assert len(cluster.tasks("web")) == 2, "the tasks of removed slots must be deleted"
     scale(cluster, 0)
     assert cluster.tasks("web") == []
     assert cluster.health().state == "well"
@@ -98,7 +98,7 @@ def test_restart_conditions(cluster: Simulation, condition: str, state: TaskStat
     end_first_task(cluster, state)
     cluster.advance(20)
     assert len(cluster.running("web")) == running
-    judged, why = ("well", "") if running + done == 3 else ("failed", "no reason is known")
+    judged, why = ("well", "") if running + done == 3 else ("failed", "unknown error")
     assert cluster.health() == ServiceHealth(judged, why, desired=3, running=running, ready=running + done, done=done)
 
 
@@ -164,7 +164,7 @@ def test_tasks_are_rescheduled_from_down_or_drained_node(
     cluster.set_node("node0", state="ready", availability="active")
     cluster.advance(20)
     stray = [t for t in cluster.view.find(Task, "node", "node0") if t.status.state == TaskState.RUNNING]
-    assert stray == [], "a node that comes back stops what was replaced"
+    assert stray == [], "a returning node must stop its replaced tasks"
 
 
 def test_a_paused_node_keeps_its_tasks(cluster: Simulation) -> None:
@@ -293,7 +293,7 @@ def test_global_job_that_failed_on_one_node_is_reported_failed(cluster: Simulati
     cluster.fails = lambda task: task.node_id == "node0"
     cluster.create("web", spec(ServiceMode(global_job=GlobalJob()), condition="none"))
     cluster.work()
-    assert cluster.health() == ServiceHealth("failed", "no reason is known", desired=3, running=0, ready=2, done=2)
+    assert cluster.health() == ServiceHealth("failed", "unknown error", desired=3, running=0, ready=2, done=2)
     cluster.advance(1)
     cluster.commit(Put(new_task(cluster.service("web"), "again", node_id="node0")))
     assert cluster.health().desired == 3

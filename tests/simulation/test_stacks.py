@@ -132,10 +132,10 @@ def test_tasks_restart_exactly_as_planned(first: Deployment, second: Deployment)
     for name, ids in before.items():
         step = steps[name]
         if step.restarts:  # with start-first, the old task stays until the new one has a node
-            assert step.scheduling_error or not ids & after.get(name, set()), f"{name} was to restart: {step}"
+            assert step.scheduling_error or not ids & after.get(name, set()), f"{name} was planned to restart: {step}"
         elif step.action != "remove":
             kept, wanted = ids & after.get(name, set()), min(len(ids), len(after.get(name, set())))
-            assert len(kept) == wanted, f"{name} was to keep its tasks: {step}"
+            assert len(kept) == wanted, f"{name} was planned to keep its tasks: {step}"
 
 
 def test_plan_warns_when_start_first_has_no_suitable_node() -> None:
@@ -147,7 +147,7 @@ def test_plan_warns_when_start_first_has_no_suitable_node() -> None:
     (step,) = (step for step in annotate_capacity(made.view, plan(made, second)).steps if step.kind == "service")
     assert (step.restarts, step.scheduling_error) == (
         1,
-        "no suitable node (max replicas per node: 2 nodes have 1 task)",
+        "no suitable node (max replicas per node limit reached: 2 nodes have 1 task)",
     )
     before = live_task_ids(made)["shop_web"]
     deploy_and_settle(made, second)
@@ -193,10 +193,12 @@ def test_service_from_earlier_release_is_kept_until_its_file_changes() -> None:
     assert before.isdisjoint(changed := redeploy(new, hostname="h"))
     as_it_stands = redeploy({**new, "environment": old["environment"]}, hostname="h")
     assert changed.isdisjoint(as_it_stands)
-    assert as_it_stands.isdisjoint(redeploy(new, hostname="h")), "this release read the service before"
+    assert as_it_stands.isdisjoint(redeploy(new, hostname="h")), (
+        "legacy settings must not apply once this release has deployed the service"
+    )
     deploy_and_settle(made, Deployment(project={"services": {"web": old}}, keep_networks=True))
     of_stack = live_task_ids(made)["shop_web"]
-    assert of_stack.isdisjoint(redeploy(new)), "by stack deploy, which reads it in another way"
+    assert of_stack.isdisjoint(redeploy(new)), "legacy settings must not apply to a service created by `stack deploy`"
 
 
 def test_completed_services_rerun_on_next_deploy() -> None:

@@ -167,7 +167,7 @@ def drive_first_new(cluster: Simulation) -> Task:
                 return task
             cluster.step(task)
         cluster.settle()
-    raise AssertionError("no new task starts")
+    raise AssertionError("no new task started")
 
 
 def test_a_failing_update_pauses(cluster: Simulation) -> None:
@@ -175,11 +175,11 @@ def test_a_failing_update_pauses(cluster: Simulation) -> None:
     start_update(cluster, spec(), spec("web:2", failure_action="pause"))
     cluster.work(rounds=60)
     assert update_state(cluster) == "paused"
-    assert running_images(cluster).count("old") >= 2, "the update went on after the first failure"
+    assert running_images(cluster).count("old") >= 2, "the update continued after the first failure"
     status = cluster.service("web").update_status
     assert status is not None
     assert "update paused due to failure or early termination of task" in status.message
-    assert (cluster.health().state, cluster.health().reason) == ("failed", "a task ended early (update paused)")
+    assert (cluster.health().state, cluster.health().reason) == ("failed", "a task exited early (update paused)")
 
 
 def test_a_failing_update_rolls_back_to_the_old_version(cluster: Simulation) -> None:
@@ -259,7 +259,7 @@ def test_unschedulable_tasks_do_not_block_update(cluster: Simulation) -> None:
     assert status is not None
     assert (status.state, status.message) == (
         "completed",
-        "update completed; tasks that no node takes: 2: no suitable node (max replicas per node: 2 nodes have 1 task)",
+        "update completed; unschedulable tasks: 2: no suitable node (max replicas per node limit reached: 2 nodes have 1 task)",
     )
 
 
@@ -276,7 +276,7 @@ def test_update_with_continue_action_completes_and_reports_failures(
     status = cluster.service("web").update_status
     assert status is not None
     assert status.state == "completed"
-    assert status.message.startswith("update completed; tasks that failed: 4: ")
+    assert status.message.startswith("update completed; failed tasks: 4: ")
 
 
 def spec_with_host_port(image: str, **update: object) -> ServiceSpec:
@@ -302,7 +302,7 @@ def test_start_first_update_terminates_if_old_task_holds_host_port(
     assert (update_state(cluster), running_images(cluster)) == (ends, images)
     status = cluster.service("web").update_status
     assert status is not None
-    assert action == "continue" or "no suitable node (other tasks have port 8080/tcp on" in status.message
+    assert action == "continue" or "no suitable node (host-mode port 8080/tcp already in use on" in status.message
 
 
 def test_paused_update_message_includes_task_error(cluster: Simulation) -> None:

@@ -43,7 +43,7 @@ def run_replication(*volumes: SimulatedVolume, times: int = 1) -> None:
 
 
 class VolumeDataModel(RuleBasedStateMachine):
-    """Models the expected data. `wanted` is each volume's expected version, and `homes` is its placement at the last check."""
+    """Models the expected data. `expected_versions` holds each volume's version, and `placements` its placement at the last check."""
 
     @initialize(copies=st.integers(0, 2))
     def begin(self, copies: int) -> None:
@@ -133,7 +133,7 @@ class VolumeDataModel(RuleBasedStateMachine):
                 if self.volumes["data"].writers():
                     return
                 self.cluster.advance(200)
-            raise AssertionError("the service does not run")
+            raise AssertionError("the service is not running")
 
 
 TestModel = VolumeDataModel.TestCase
@@ -146,10 +146,10 @@ def test_volumes_of_one_task_move_together() -> None:
     to = max({*NODES} - {first})
     cluster.commit(*move_volume(cluster.view, "data", to))
     run_replication(data, times=3)
-    assert data.writers() == {first}, "it runs until the other volume has a copy there, too"
+    assert data.writers() == {first}, "the task must keep running until both volumes have a replica on the target"
     run_replication(log)
     run_replication(data, times=3)
-    assert (data.home.closed, data.home.primary) == (True, first), "none goes before the other one can"
+    assert (data.home.closed, data.home.primary) == (True, first), "neither volume may move until both are ready"
     run_replication(log)
     assert data.writers() == log.writers() == {to}
 

@@ -37,25 +37,25 @@ def test_volume_has_replicas_on_other_nodes(volumes: SimulatedVolume) -> None:
 
 def test_replica_is_promoted_after_failover_timeout(volumes: SimulatedVolume) -> None:
     first = volumes.home
-    volumes.cluster.set_node(first.node_id, state="down")
+    volumes.cluster.set_node(first.primary, state="down")
     volumes.cluster.advance(29)
-    assert volumes.home.primary == first.node_id
+    assert volumes.home.primary == first.primary
     assert (
-        f"volume data is on node {first.node_id}, which is down, and a copy takes its place after 30s"
+        f"volume data is on node {first.primary}, which is down, and will fail over to a replica after 30s"
         in pending_task_error(volumes)
     )
     volumes.cluster.advance(2)
     second = volumes.home
     assert (second.epoch, second.primary in first.replicas) == (2, True)
     assert volumes.writers() == {second.primary}
-    assert first.node_id in second.states, "it has to hear that it is the home no more"
+    assert first.primary in second.states, "the former primary must be notified of the failover"
 
 
 def test_failover_works_with_a_single_replica(volumes: SimulatedVolume) -> None:
     volumes.cluster.update("db", volume_service_spec(copies="1", after="30s"))
     volumes.work()
     first = volumes.home
-    volumes.cluster.set_node(first.node_id, state="down")
+    volumes.cluster.set_node(first.primary, state="down")
     volumes.cluster.advance(40)
     assert [volumes.home.primary] == first.replicas
     assert volumes.writers() == {volumes.home.primary}
@@ -107,8 +107,8 @@ def test_replicas_are_kept_while_primary_is_down(volumes: SimulatedVolume) -> No
 
 def test_replica_is_promoted_if_primary_node_is_removed(volumes: SimulatedVolume) -> None:
     first = volumes.home
-    volumes.cluster.set_node(first.node_id, state="down")
-    node = volumes.cluster.view.get(Node, first.node_id)
+    volumes.cluster.set_node(first.primary, state="down")
+    node = volumes.cluster.view.get(Node, first.primary)
     assert node is not None
     volumes.cluster.commit(Delete(node))
     volumes.cluster.advance(60)
@@ -122,14 +122,14 @@ def test_replica_on_lost_node_is_replaced(volumes: SimulatedVolume) -> None:
     volumes.cluster.advance(600)
     assert lost in volumes.home.replicas
     volumes.cluster.advance(400)
-    assert len(volumes.home.replicas) == 3, "it may be the only one as long as the new one is empty"
+    assert len(volumes.home.replicas) == 3, "the lost replica may be the only one until its replacement has data"
     volumes.work()
     assert lost not in volumes.home.replicas
     assert len(volumes.home.replicas) == 2
 
 
 def report_free_space(volumes: SimulatedVolume, node_id: str, room: int) -> None:
-    """Make the node report `room` bytes of free space."""
+    """Make the node report `free_space` bytes of free space."""
     node = volumes.cluster.view.get(Node, node_id)
     assert node is not None
     volumes.cluster.commit(Put(replace(node, description=replace(node.description, free_space=room))))
@@ -142,10 +142,10 @@ def test_replicas_are_placed_on_nodes_with_enough_free_space(volumes: SimulatedV
     (spare,) = {f"node{number}" for number in range(4)} - {volumes.home.primary, full, other}
     report_free_space(volumes, spare, 30 * 10**9)
     report_free_space(volumes, full, 0)
-    assert volumes.home.replicas == [full, other], "an old copy is better than none"
+    assert volumes.home.replicas == [full, other], "a stale replica is better than none"
     report_free_space(volumes, spare, 50 * 10**9)
     volumes.cluster.advance(DOWN_NODE_GRACE_PERIOD.total_seconds())
-    assert {*volumes.home.replicas} == {full, other, spare}, "as long as the new one is empty"
+    assert {*volumes.home.replicas} == {full, other, spare}, "the old replica is kept until its replacement has data"
     volumes.work()
     volumes.work()
     assert {*volumes.home.replicas} == {other, spare}
@@ -154,7 +154,7 @@ def test_replicas_are_placed_on_nodes_with_enough_free_space(volumes: SimulatedV
     volumes.cluster.update("db", volume_service_spec(copies="3", after="30s"))
     volumes.work()
     assert {*volumes.home.replicas} == {other, spare}
-    said = f"no other node can have a copy: too little free space for 40GB: {full}"
+    said = f"no other node is eligible for a replica: insufficient free space for 40GB: {full}"
     assert replica_shortage_reason(volumes.cluster.view, volumes.home) == said
     report_free_space(volumes, full, 40 * 10**9)
     assert {*volumes.home.replicas} == {full, other, spare}
@@ -163,7 +163,7 @@ def test_replicas_are_placed_on_nodes_with_enough_free_space(volumes: SimulatedV
 
 def test_volume_moves_while_its_service_runs(volumes: SimulatedVolume) -> None:
     first = volumes.home
-    (target,) = {f"node{number}" for number in range(4)} - {first.node_id, *first.replicas}
+    (target,) = {f"node{number}" for number in range(4)} - {first.primary, *first.replicas}
     volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, target)))
     volumes.rest()
     assert target in volumes.home.replicas
@@ -181,18 +181,18 @@ def test_volume_moves_while_its_service_runs(volumes: SimulatedVolume) -> None:
 def test_former_primary_becomes_a_replica_after_move(volumes: SimulatedVolume) -> None:
     for _ in range(2):
         first = volumes.home
-        target = max({f"node{number}" for number in range(4)} - {first.node_id})
+        target = max({f"node{number}" for number in range(4)} - {first.primary})
         volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, target)))
         for _ in range(4):
             volumes.work()
         assert volumes.home.primary == target
-    assert first.node_id == "node3"
+    assert first.primary == "node3"
     assert "node3" in volumes.home.replicas
 
 
 def test_volumes_move_off_a_drained_node(volumes: SimulatedVolume) -> None:
     first = volumes.home
-    volumes.cluster.set_node(first.node_id, availability="drain")
+    volumes.cluster.set_node(first.primary, availability="drain")
     volumes.cluster.advance(1)
     assert volumes.home.move_target in first.replicas
     for _ in range(4):
@@ -224,10 +224,7 @@ def test_move_is_aborted_after_timeout(volumes: SimulatedVolume) -> None:
     assert volumes.home.closed
     volumes.cluster.advance(301)
     assert (volumes.home.closed, volumes.home.move_target) == (False, "")
-    assert (
-        volumes.home.abort_reason
-        == f"the move to node {first.replicas[0]} was given up: the rest of the data did not arrive in time"
-    )
+    assert volumes.home.abort_reason == f"the move to node {first.replicas[0]} was aborted: the final sync timed out"
     assert volumes.writers() == {first.primary}
 
 
@@ -247,7 +244,9 @@ def test_removing_volume_deletes_its_replicas_and_placement(volumes: SimulatedVo
     (found,) = volumes.cluster.view.all(Volume)
     volumes.cluster.commit(Delete(found))
     volumes.cluster.settle()
-    assert volumes.cluster.view.count(VolumePlacement) == 1, "nodes have to hear that their copies are to go"
+    assert volumes.cluster.view.count(VolumePlacement) == 1, (
+        "the placement must remain until the nodes have removed their replicas"
+    )
     volumes.copy()
     volumes.tell()
     assert volumes.cluster.view.count(VolumePlacement) == 0

@@ -25,10 +25,7 @@ replace = msgspec.structs.replace
 
 
 class NodeData(msgspec.Struct, frozen=True):
-    """Describes one node's data: `version` counts writes, and `number` is the epoch.
-
-    `taken` is the snapshot time, set only on replicas.
-    """
+    """Describes one node's data. `version` counts writes, and `taken_at` is the snapshot time, set only on replicas."""
 
     number: int
     version: int
@@ -70,7 +67,7 @@ class SimulatedVolume:
         """Let each running task write, asserting that it runs on the primary."""
         home = self.home
         for id in self.writers():
-            assert id == home.primary, f"a task writes on {id}, and the home is {home.primary}"
+            assert id == home.primary, f"a task writes on {id}, but the primary is {home.primary}"
             assert not home.closed
             known = self.data.get(id, NodeData(0, 0))
             assert known.number <= home.epoch

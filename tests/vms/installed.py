@@ -132,8 +132,8 @@ class SystemdVm:
         return subprocess.run(command, capture_output=True, text=True, check=False, timeout=120).stdout.strip()
 
     def wait(self, before: str = "") -> None:
-        """Wait until the VM has a boot ID other than `before` and systemd has finished starting."""
-        until(lambda: self.boot_id() not in ("", before), "one can log in", timeout=_BOOT_TIMEOUT, every=1)
+        """Wait until the VM has a boot ID other than `old_boot_id` and systemd has finished starting."""
+        until(lambda: self.boot_id() not in ("", before), "SSH login succeeds", timeout=_BOOT_TIMEOUT, every=1)
         assert self.run("sh", "-c", "systemctl is-system-running --wait || systemctl --failed") == "running\n"
 
     def copy(self, file: Path) -> str:

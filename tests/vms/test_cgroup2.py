@@ -98,15 +98,15 @@ def test_stats_match_dockers_format(vm: Host, client: docker.DockerClient) -> No
         "busybox", ["sh", "-c", script], detach=True, devices=["/dev/vda:/dev/vda:r"], cpu_quota=50_000, mem_limit="64m",
         pids_limit=20,
     )  # fmt: skip
-    until(lambda: "4+0 records out" in container.logs().decode(), "it has read and written")
-    until(lambda: _has_io_stats(container.stats(stream=False)), "its reads are counted")
+    until(lambda: "4+0 records out" in container.logs().decode(), "the container has finished its I/O")
+    until(lambda: _has_io_stats(container.stats(stream=False)), "the stats include the container's I/O")
     samples = container.stats(stream=True, decode=True)
     first, second, third = (next(samples) for _ in range(3))
     assert first["pids_stats"] == {"current": 1, "limit": 20}
     assert "percpu_usage" not in third["cpu_stats"]["cpu_usage"]
     assert third["precpu_stats"] == second["cpu_stats"]
     # If the VM itself is starved of CPU, only the average matches the quota.
-    until(lambda: 0.2 < _cpu_share(first, next(samples)) < 0.8, "it has half a processor, by its quota")
+    until(lambda: 0.2 < _cpu_share(first, next(samples)) < 0.8, "CPU usage matches the quota of half a CPU")
     assert (
         third["cpu_stats"]["throttling_data"]["throttled_periods"]
         > first["cpu_stats"]["throttling_data"]["throttled_periods"]
@@ -171,7 +171,7 @@ def test_oom_kills_are_reported(client: docker.DockerClient) -> None:
         parent.reload()
         return bool(parent.attrs["State"]["OOMKilled"] and parent.attrs["State"]["Running"])
 
-    until(is_oom_reported, "a child's death is told while the container runs on")
+    until(is_oom_reported, "the child's OOM kill is reported while the container keeps running")
     assert parent.stats(stream=False)["memory_stats"]["failcnt"] >= 1
     events = client.events(since=began, until=int(time.time()) + 1, decode=True, filters={"event": "oom"})
     assert {event["Actor"]["ID"] for event in events} == {container.id, parent.id}
@@ -221,7 +221,7 @@ def test_containers_survive_a_daemon_crash(vm: Host, client: docker.DockerClient
     fetch = vm.lab.rack.command("curl", "-sS", "--max-time", "20", f"http://{vm.ip}:8080/")
     until(
         lambda: subprocess.run(fetch, capture_output=True, check=False).stdout == b"hello\n",
-        "the port answers",
+        "the published port responds",
         every=0.5,
     )
     pid = read_cgroup_files(vm, short, "cgroup.procs")[0].split()[0]
@@ -230,7 +230,11 @@ def test_containers_survive_a_daemon_crash(vm: Host, client: docker.DockerClient
         vm.run("pkill", "-9", "-P", "1", "-f", "shoal daemon")
         assert subprocess.run(fetch, capture_output=True, check=False).stdout == b"hello\n"
         vm.run("touch", f"/proc/{pid}/root/go")
-        until(lambda: read_cgroup_files(vm, short, "cgroup.procs") == [""], "one ends meanwhile", every=0.2)
+        until(
+            lambda: read_cgroup_files(vm, short, "cgroup.procs") == [""],
+            "a container exits while the daemon is down",
+            every=0.2,
+        )
     finally:
         vm.run("rm", "/run/shoald.off")
         vm.wait()
@@ -254,7 +258,7 @@ def test_sctp_ports(vm: Host, client: docker.DockerClient) -> None:
         "busybox", ["chroot", "/host", "python3", "-c", server], detach=True, ports={"81/sctp": 8081},
         volumes={"/": {"bind": "/host", "mode": "ro"}}, security_opt=["apparmor=unconfined"],
     )  # fmt: skip
-    until(lambda: b"listening" in container.logs(), "the server listens")
+    until(lambda: b"listening" in container.logs(), "the server is listening")
     for address in ("127.0.0.1", vm.ip):
         script = f"import socket; s = socket.socket(socket.AF_INET, socket.SOCK_STREAM, {SCTP}); s.settimeout(20)"
         assert vm.run("python3", "-c", f"{script}; s.connect(('{address}', 8081)); print(s.recv(9))") == "b'by sctp'\n"

@@ -32,7 +32,7 @@ os.write(os.open(directory / WAKE_FIFO, os.O_RDWR), b"1")
 def test_frozen_container_receives_its_stop_signal_and_is_then_killed(vm: Host, client: docker.DockerClient) -> None:
     container = client.containers.run("busybox", ["sh", "-c", IGNORE_SIGTERM_SCRIPT], detach=True)
     try:
-        until(lambda: b"ready" in container.logs(), "the container runs", every=0.5)
+        until(lambda: b"ready" in container.logs(), "the container is running", every=0.5)
         container.pause()
         container.reload()
         directory, pid = f"/run/guard-{container.id[:12]}", str(container.attrs["State"]["Pid"])

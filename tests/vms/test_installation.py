@@ -58,7 +58,7 @@ def install(here: SystemdVm, version: str, folder: Path) -> None:
     unpack = 'rm -rf /opt/shoal/lib/python3*/site-packages/shoal* && tar --extract --directory=/opt/shoal --file="$1"'
     here.run("sh", "-c", unpack, "sh", here.copy(archive))
     here.run("shoald", "setup", "--yes")
-    until(lambda: here.succeeds("shoal", "info"), "shoald answers", timeout=120, every=1)
+    until(lambda: here.succeeds("shoal", "info"), "shoald responds", timeout=120, every=1)
     assert here.run("systemctl", "is-active", "shoald") == "active\n"
 
 
@@ -98,7 +98,7 @@ def check_install(here: SystemdVm, folder: Path) -> None:
     assert low_kernel_limits(here) == [limit.name for limit in KERNEL_LIMITS]
     install(here, VERSION, folder)
     assert low_kernel_limits(here) == []
-    assert not here.succeeds("systemctl", "is-enabled", "haproxy"), "the package's own service does not run"
+    assert not here.succeeds("systemctl", "is-enabled", "haproxy"), "the HAProxy package's own service must be disabled"
     assert "Missing" not in here.run("shoald", "setup")
     assert here.run("shoal", "node", "ls", "--format", "{{.Hostname}} {{.Status}}") == "installed Ready\n"
     here.run("sh", "-ec", IMPORT_IMAGE_SCRIPT)
@@ -106,7 +106,7 @@ def check_install(here: SystemdVm, folder: Path) -> None:
         "shoal", "run", "--detach", "--name", "web", "--restart", "always", "--publish", f"{PORT}:80", "--memory", "64m",
         "--pids-limit", "20", "box", "sh", "-c", HTTPD_SCRIPT,
     )  # fmt: skip
-    until(lambda: is_serving(here), "the container serves", every=0.5)
+    until(lambda: is_serving(here), "the container serves requests", every=0.5)
 
 
 def check_daemon_restart(here: SystemdVm) -> None:
@@ -114,11 +114,11 @@ def check_daemon_restart(here: SystemdVm) -> None:
     before = container_pid(here, "web")
     here.run("systemctl", "daemon-reload")
     here.run("systemctl", "restart", "shoald")
-    until(lambda: here.succeeds("shoal", "info"), "shoald answers again", timeout=120, every=1)
+    until(lambda: here.succeeds("shoal", "info"), "shoald responds again", timeout=120, every=1)
     assert container_pid(here, "web") == before
     assert web_cgroup_limits(here) == [str(64 << 20), "20"]
     here.run("systemctl", "kill", "--signal", "KILL", "--kill-whom", "main", "shoald")
-    until(lambda: here.succeeds("shoal", "info"), "systemd has started it again", timeout=120, every=1)
+    until(lambda: here.succeeds("shoal", "info"), "systemd has restarted shoald", timeout=120, every=1)
     assert container_pid(here, "web") == before
 
 
@@ -128,9 +128,14 @@ def check_reboot(here: SystemdVm) -> None:
     here.succeeds("systemctl", "reboot")
     here.wait(before)
     assert low_kernel_limits(here) == []
-    until(lambda: is_serving(here), "the container serves after the boot", timeout=120, every=1)
+    until(lambda: is_serving(here), "the container serves requests after the reboot", timeout=120, every=1)
     running = ["shoal", "service", "ps", "--filter", "desired-state=running", "--format", "{{.CurrentState}}", "steady"]
-    until(lambda: here.run(*running).startswith("Running"), "so does the service", timeout=120, every=1)
+    until(
+        lambda: here.run(*running).startswith("Running"),
+        "the service is running after the reboot",
+        timeout=120,
+        every=1,
+    )
 
 
 def check_upgrade(here: SystemdVm, folder: Path) -> None:
@@ -138,7 +143,7 @@ def check_upgrade(here: SystemdVm, folder: Path) -> None:
     install(here, UPGRADE_VERSION, folder)
     assert here.run("shoald", "--version").split()[-1] == UPGRADE_VERSION
     version = ["shoal", "node", "ls", "--format", "{{.EngineVersion}}"]
-    until(lambda: UPGRADE_VERSION in here.run(*version), "the node tells its new version", every=1)
+    until(lambda: UPGRADE_VERSION in here.run(*version), "the node reports its new version", every=1)
     assert container_pid(here, "web") == before
     assert is_serving(here)
 
@@ -146,7 +151,7 @@ def check_upgrade(here: SystemdVm, folder: Path) -> None:
 def check_removal(here: SystemdVm) -> None:
     here.run("shoal", "service", "rm", "steady")
     here.run("shoal", "rm", "--force", "web")
-    until(lambda: not here.run("shoal", "ps", "--all", "--quiet"), "no container is left", every=1)
+    until(lambda: not here.run("shoal", "ps", "--all", "--quiet"), "all containers are removed", every=1)
     here.run("shoald", "setup", "--remove", "--yes")
     assert not here.succeeds("systemctl", "cat", "shoald")
     assert not here.succeeds("ls", "/etc/sysctl.d/10-shoal.conf")

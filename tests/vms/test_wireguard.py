@@ -60,7 +60,7 @@ def second(vm: Host, client: docker.DockerClient) -> Iterator[SecondDaemon]:
     there = SecondDaemon(vm)
     vm.run("sh", "-c", START_DAEMON_SCRIPT)
     try:
-        until(there.answers, "the second daemon answers", timeout=WAIT_TIMEOUT)
+        until(there.answers, "the second daemon responds", timeout=WAIT_TIMEOUT)
         until(lambda: ready_node_count(client) == 1, "the first manager has started", timeout=WAIT_TIMEOUT)
         with suppress(APIError):  # here and below, the call may time out before the manager finishes
             client.swarm.init(advertise_addr=FIRST_NODE_IP)
@@ -73,7 +73,7 @@ def second(vm: Host, client: docker.DockerClient) -> Iterator[SecondDaemon]:
         }
         with suppress(LabError):
             there.ask("POST", "/swarm/join", join)
-        until(lambda: ready_node_count(client) == 2, "the second one has joined", timeout=WAIT_TIMEOUT)
+        until(lambda: ready_node_count(client) == 2, "the second node has joined", timeout=WAIT_TIMEOUT)
         url = "http://d/images/busybox/get"
         vm.run("sh", "-c", f"curl -sS --unix-socket /run/shoal/shoal.sock {url} >/tmp/image.tar")
         vm.run("curl", "-sS", "--unix-socket", SOCKET, "-T", "/tmp/image.tar", "-X", "POST", "http://two/images/load")
@@ -127,13 +127,13 @@ def test_containers_communicate_over_kernel_wireguard(
         def can_reach_each_other() -> bool:
             return [fetch_from_container(vm, *pair) for pair in zip(pids, targets, strict=True)] == [TEXT, TEXT]
 
-        until(can_reach_each_other, "each reaches the other", timeout=WAIT_TIMEOUT)
+        until(can_reach_each_other, "the containers can reach each other", timeout=WAIT_TIMEOUT)
         assert len(wireguard_devices(vm)) == 2
         assert "wireguard-go" not in vm.run("ps", "-A", "-o", "comm")
         before = tunnel_address(vm)
         vm.run("/opt/shoal/guest/shoal", "network", "rotate-keys")
-        until(lambda: tunnel_address(vm) != before, "the first node has another key", timeout=WAIT_TIMEOUT)
-        until(can_reach_each_other, "each reaches the other still", timeout=WAIT_TIMEOUT)
+        until(lambda: tunnel_address(vm) != before, "the first node has rotated its key", timeout=WAIT_TIMEOUT)
+        until(can_reach_each_other, "the containers can reach each other after the rotation", timeout=WAIT_TIMEOUT)
         assert "No differences on 2 nodes" in vm.run("/opt/shoal/guest/shoal", "network", "doctor")
         vm.run("sh", "-c", "kill $(cat /run/tcpdump.pid)")
         assert vm.run("sh", "-c", f"grep -c {TEXT} /tmp/seen || true").strip() == "0"
@@ -143,7 +143,7 @@ def test_containers_communicate_over_kernel_wireguard(
     finally:
         mine.remove(force=True)
         second.ask("DELETE", f"/containers/{theirs}?force=1")
-        until(lambda: not wireguard_devices(vm), "both devices are gone", timeout=WAIT_TIMEOUT)
+        until(lambda: not wireguard_devices(vm), "both WireGuard devices are deleted", timeout=WAIT_TIMEOUT)
         network.remove()
 
 

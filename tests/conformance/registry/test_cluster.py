@@ -97,7 +97,7 @@ async def test_pull_returns_503_without_managers(group: RegistryGroup, on: dict[
     group.nodes["b"].managers.away = True
     answer = await on["b"].ask("GET", "manifests/1")
     assert answer.status == 503
-    assert "no manager answers" in answer.json["errors"][0]["message"]
+    assert "no manager is reachable" in answer.json["errors"][0]["message"]
 
 
 async def test_blob_with_unreachable_holders_returns_503_not_404(

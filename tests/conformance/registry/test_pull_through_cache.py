@@ -77,7 +77,7 @@ async def test_cached_image_is_served_when_upstream_is_down(
     await pull_and_verify(on["c"], upstream)
     answer = await on["c"].ask("GET", "manifests/2")
     assert answer.status == 503
-    assert "does not answer, and 2 is not cached" in answer.json["errors"][0]["message"]
+    assert "is unavailable, and 2 is not cached" in answer.json["errors"][0]["message"]
 
 
 async def test_tag_is_refetched_only_if_it_changed_upstream(

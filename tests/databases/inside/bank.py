@@ -52,7 +52,7 @@ def serve(engine, ledger: Ledger, over: threading.Event) -> None:
         finally:
             over.set()
 
-    found = engine.found(CLIENTS)
+    found = engine.read_state(CLIENTS)
     ledger.write(**found)
     counts = found["counts"]
     clients = [threading.Thread(target=run_client, args=(client,)) for client in range(CLIENTS)]
@@ -70,7 +70,7 @@ def main() -> None:
     engine = ENGINES[kind](os.environ.get("DATA", "/data"))
     if name == "check":
         with engine.running(ACCOUNTS, INITIAL_BALANCE, CLIENTS):
-            print(json.dumps(engine.found(CLIENTS)))
+            print(json.dumps(engine.read_state(CLIENTS)))
         return
     ledger = Ledger(f"/ledger/{name}")
     with engine.running(ACCOUNTS, INITIAL_BALANCE, CLIENTS):

@@ -1,8 +1,8 @@
 """Adapts each database engine to the bank workload.
 
-`running` starts the engine and populates it on first use. `found` returns `whole` (the integrity check passed), `money` (the sum
+`running` starts the engine and populates it on first use. `read_state` returns `intact` (the integrity check passed), `money` (the sum
 of all balances), `accounts` (their number) and `counts` (transfers per client). `client` is a context manager that yields
-transfer(client, count, from, to, money), which returns once the database has acknowledged it.
+transfer(client, count, source, target, money), which returns once the database has acknowledged it.
 """
 
 import os
@@ -39,12 +39,12 @@ class Sqlite:
                 db.execute("COMMIT")
         yield
 
-    def found(self, clients):
+    def read_state(self, clients):
         with closing(self._open()) as db:
             whole = db.execute("PRAGMA integrity_check").fetchone()[0] == "ok"
             sum, number = db.execute("SELECT sum(money), count(*) FROM account").fetchone()
             counts = [count for (count,) in db.execute("SELECT count FROM client ORDER BY id")]
-        return {"whole": whole, "money": sum, "accounts": number, "counts": counts}
+        return {"intact": whole, "money": sum, "accounts": number, "counts": counts}
 
     @contextmanager
     def client(self):
@@ -92,7 +92,7 @@ class Postgres:
         try:
             while subprocess.run(["pg_isready", "-q", "-h", "/tmp"], check=False).returncode:
                 if server.poll() is not None:
-                    raise SystemExit("postgres ended")
+                    raise SystemExit("postgres exited")
                 time.sleep(0.05)
             self._fill(accounts, money, clients)
             yield
@@ -113,41 +113,41 @@ class Postgres:
         os.rename(folder, self._data)
 
     def _fill(self, accounts, money, clients):
-        with self._session() as ask:
-            if ask("SELECT count(*) FROM pg_tables WHERE tablename = 'account'") == ["0"]:
-                ask(
+        with self._session() as execute:
+            if execute("SELECT count(*) FROM pg_tables WHERE tablename = 'account'") == ["0"]:
+                execute(
                     "BEGIN; CREATE TABLE account (id int PRIMARY KEY, money int, note text);"
                     "CREATE TABLE client (id int PRIMARY KEY, count int);"
                     f"INSERT INTO account SELECT id, {money}, repeat('x', 1000) FROM generate_series(0, {accounts - 1}) id;"
                     f"INSERT INTO client SELECT id, 0 FROM generate_series(0, {clients - 1}) id; COMMIT"
                 )
 
-    def found(self, clients):
-        with self._session() as ask:
+    def read_state(self, clients):
+        with self._session() as execute:
             # Check each index against its table, and scan each table in full.
-            ask("CREATE EXTENSION IF NOT EXISTS amcheck")
-            ask("SELECT bt_index_check('account_pkey', true), bt_index_check('client_pkey', true)")
-            money, number = ask("SELECT sum(money), count(*) FROM account")[0].split("|")
-            counts = [int(count) for count in ask("SELECT count FROM client ORDER BY id")]
-        return {"whole": True, "money": int(money), "accounts": int(number), "counts": counts}
+            execute("CREATE EXTENSION IF NOT EXISTS amcheck")
+            execute("SELECT bt_index_check('account_pkey', true), bt_index_check('client_pkey', true)")
+            money, number = execute("SELECT sum(money), count(*) FROM account")[0].split("|")
+            counts = [int(count) for count in execute("SELECT count FROM client ORDER BY id")]
+        return {"intact": True, "money": int(money), "accounts": int(number), "counts": counts}
 
     @contextmanager
     def _session(self):
         command = ["psql", "-h", "/tmp", "-U", "postgres", "-qAtX", "-v", "ON_ERROR_STOP=1"]
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
 
-        def ask(sql):
+        def execute(sql):
             process.stdin.write(f"{sql};\n\\echo done\n")
             process.stdin.flush()
             lines = []
             while (line := process.stdout.readline()) != "done\n":
                 if not line:
-                    raise OSError("psql ended")
+                    raise OSError("psql exited")
                 lines.append(line.rstrip("\n"))
             return lines
 
         try:
-            yield ask
+            yield execute
         finally:
             with suppress(OSError):
                 process.stdin.close()
@@ -155,10 +155,10 @@ class Postgres:
 
     @contextmanager
     def client(self):
-        with self._session() as ask:
+        with self._session() as execute:
 
             def transfer(client, count, one, other, money):
-                ask(
+                execute(
                     f"BEGIN; UPDATE account SET money = money - {money}, note = repeat('{count} ', 100) WHERE id = {one};"
                     f"UPDATE account SET money = money + {money}, note = repeat('{count} ', 100) WHERE id = {other};"
                     f"UPDATE client SET count = {count} WHERE id = {client}; COMMIT"
@@ -193,14 +193,14 @@ class Redis:
         try:
             while not self._answers():
                 if server.poll() is not None:
-                    raise SystemExit("redis-server ended")
+                    raise SystemExit("redis-server exited")
                 time.sleep(0.05)
-            with self._session() as ask:
-                if ask("EXISTS account:0") == ["0"]:
+            with self._session() as execute:
+                if execute("EXISTS account:0") == ["0"]:
                     pairs = [f"account:{id} {money}" for id in range(accounts)] + [
                         f"client:{id} 0" for id in range(clients)
                     ]
-                    ask("MSET " + " ".join(pairs))
+                    execute("MSET " + " ".join(pairs))
             yield
         finally:
             with suppress(ProcessLookupError):
@@ -208,16 +208,16 @@ class Redis:
             server.wait()
 
     def _answers(self):
-        with suppress(OSError), self._session() as ask:
-            return ask("PING") == ["PONG"]
+        with suppress(OSError), self._session() as execute:
+            return execute("PING") == ["PONG"]
         return False
 
-    def found(self, clients):
-        with self._session() as ask:
-            keys = [f"account:{id}" for id in range(int(ask("DBSIZE")[0]) - clients)]
-            money = [*map(int, ask("MGET " + " ".join(keys)))]
-            counts = [*map(int, ask("MGET " + " ".join(f"client:{id}" for id in range(clients))))]
-        return {"whole": True, "money": sum(money), "accounts": len(money), "counts": counts}
+    def read_state(self, clients):
+        with self._session() as execute:
+            keys = [f"account:{id}" for id in range(int(execute("DBSIZE")[0]) - clients)]
+            money = [*map(int, execute("MGET " + " ".join(keys)))]
+            counts = [*map(int, execute("MGET " + " ".join(f"client:{id}" for id in range(clients))))]
+        return {"intact": True, "money": sum(money), "accounts": len(money), "counts": counts}
 
     @contextmanager
     def _session(self):
@@ -225,18 +225,18 @@ class Redis:
             connection.connect("/tmp/redis")
             with connection.makefile("rb") as answers:
 
-                def ask(*commands):
+                def execute(*commands):
                     connection.sendall("".join(f"{command}\r\n" for command in commands).encode())
                     return [value for _ in commands for value in _read_reply(answers)]
 
-                yield ask
+                yield execute
 
     @contextmanager
     def client(self):
-        with self._session() as ask:
+        with self._session() as execute:
 
             def transfer(client, count, one, other, money):
-                ask(
+                execute(
                     "MULTI",
                     f"DECRBY account:{one} {money}",
                     f"INCRBY account:{other} {money}",
@@ -251,7 +251,7 @@ def _read_reply(answers):
     """Read one Redis reply and return its values as text. Raises OSError on an error reply."""
     line = answers.readline()
     if not line.endswith(b"\r\n") or line[:1] == b"-":
-        raise OSError(line.decode() or "redis ended")
+        raise OSError(line.decode() or "redis closed the connection")
     kind, text = line[:1], line[1:-2].decode()
     if kind == b"*":
         return [value for _ in range(int(text)) for value in _read_reply(answers)]

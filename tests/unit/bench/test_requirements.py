@@ -13,7 +13,7 @@ def test_missing_executable_is_reported_in_one_line(
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     assert main(["scheduler", "managers", "--json"]) == 1
-    assert capsys.readouterr() == ("", "bench/run needs etcd: run `packaging/setup bench` first.\n")
+    assert capsys.readouterr() == ("", "bench/run requires etcd: run `packaging/setup bench` first.\n")
 
 
 def test_only_executables_of_selected_benchmarks_are_required(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

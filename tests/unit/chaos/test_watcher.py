@@ -4,7 +4,7 @@ from tests.chaos.watcher import LeaderChecker, VersionChecker, slot_violations
 
 
 def metrics_page(leads: int, term: int) -> str:
-    return f"# HELP shoal_raft_leads 1 where it leads\nshoal_raft_leads {leads}.0\nshoal_raft_term {term}.0\n"
+    return f"# HELP shoal_raft_leads 1 on the leader\nshoal_raft_leads {leads}.0\nshoal_raft_term {term}.0\n"
 
 
 def test_two_leaders_in_one_term_are_reported() -> None:

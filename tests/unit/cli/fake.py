@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 class FakeDaemon:
-    """Serves `answers`, a map of "GET /path" (without the query) to raw response bytes, and records each request in `requests`."""
+    """Serves `responses`, a map of "GET /path" (without the query) to raw response bytes, and records each request in `requests`."""
 
     def __init__(self, path: Path, answers: Mapping[str, bytes]) -> None:
         self.url = f"unix://{path}"

@@ -44,7 +44,7 @@ def _archive_contents(context: BuildContext) -> dict[str, bytes]:
             file = archive.extractfile(member) if member.isreg() else None
             found[member.name + "/" * member.isdir()] = file.read() if file else b""
             assert (member.uid, member.gid, member.uname) == (0, 0, "")
-            assert not member.pax_headers, "a fraction of the date's second has a header of its own"
+            assert not member.pax_headers, "fractional timestamps must not add PAX headers"
     return found
 
 
@@ -137,9 +137,9 @@ def test_tar_file_context_is_sent_unchanged(tmp_path: Path, stack: ExitStack) ->
     [
         ("-", "-", "both build context and dockerfile"),
         ("missing", "", 'path "missing" not found'),
-        ("text", "", "neither a folder nor a tar archive"),
-        (".", "gone", "cannot find the Dockerfile"),
-        ("https://x/y.tar", "-", "only with a folder or a git repository"),
+        ("text", "", "is not a directory or a tar archive"),
+        (".", "gone", "Dockerfile .*gone.* not found"),
+        ("https://x/y.tar", "-", "requires a directory or git repository as the main context"),
     ],
 )
 def test_invalid_context_is_rejected(
@@ -179,7 +179,7 @@ def _git_source(top: Path, reference: str, folder: str):  # type: ignore[no-unty
 
 def test_git_context_requires_git_executable(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
-    with pytest.raises(CliError, match="install git"):
+    with pytest.raises(CliError, match="git is not installed"):
         open_context("git://x/y", "", stack)
 
 

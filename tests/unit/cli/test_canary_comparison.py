@@ -24,6 +24,6 @@ def test_rows_show_tasks_failures_and_mean_usage_per_version() -> None:
     used = {"c": [0.5, 2 << 20], "d": [0.1, 1 << 20], "e": [0.3, 3 << 20]}
     assert comparison_rows(tasks, {"b", "c"}, used, SINCE)[1:] == [
         ("new", "1", "1", "1", "50.0%", "2MiB"),
-        ("before", "2", "0", "0", "20.0%", "2MiB"),
+        ("previous", "2", "0", "0", "20.0%", "2MiB"),
     ]
-    assert comparison_rows(tasks[:1], set(), {}, SINCE)[2] == ("before", "0", "0", "0", "--", "--")
+    assert comparison_rows(tasks[:1], set(), {}, SINCE)[2] == ("previous", "0", "0", "0", "--", "--")

@@ -59,9 +59,9 @@ def test_hijacked_connection_keeps_data_received_with_headers(tmp_path: Path) ->
 @pytest.mark.parametrize(
     ("raw", "part"),
     [
-        (b"SSH-2.0-OpenSSH\r\n", "not HTTP"),
+        (b"SSH-2.0-OpenSSH\r\n", "invalid HTTP response"),
         (b"", "closed the connection"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc", "too early"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc", "incomplete response from the daemon"),
     ],
 )
 def test_malformed_response_raises_connect_error(tmp_path: Path, raw: bytes, part: str) -> None:

@@ -28,7 +28,7 @@ def test_migrate_to_etcd_waits_and_prints_new_location(
     with fake_daemon(tmp_path, answers) as daemon:
         line = "cluster migrate --to etcd://a:2379 --prefix /shoal/x"
         assert run(["-H", daemon.url, *line.split()]) == 0
-    assert capsys.readouterr().out == "The cluster's state is in etcd://a:2379 now, below /shoal/x.\n"
+    assert capsys.readouterr().out == "The cluster state is now stored in etcd://a:2379 under /shoal/x.\n"
     assert daemon.lines == ["POST /shoal/v1/cluster/migrate", "GET /shoal/v1/cluster/store"]
     assert json.loads(daemon.requests[0][1]) == {"store": "etcd://a:2379", "prefix": "/shoal/x"}
 
@@ -40,7 +40,7 @@ def test_migrate_back_to_raft(
     answers = {"POST /shoal/v1/cluster/migrate": json_response({"store": "raft", "prefix": "", "number": 4})}
     with fake_daemon(tmp_path, answers) as daemon:
         assert run(["-H", daemon.url, "cluster", "migrate", "-d", "--to", "raft"]) == 0
-    assert capsys.readouterr().out == "The cluster's state is in its managers now.\n"
+    assert capsys.readouterr().out == "The cluster state is now stored on the managers (Raft).\n"
 
 
 def test_notify_password_file_is_decoded_as_text(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,13 +104,13 @@ def test_verify_checks_and_summarizes_backup_without_a_daemon(
 
     code, out, _ = verify(pack_backup(*state))
     assert code == 0
-    assert "is good. It has the state of cluster c at 2030-01-01" in out
+    assert "is a valid backup of cluster c as of 2030-01-01" in out
     assert [line.split() for line in out.splitlines()[-2:]] == [["nodes", "1", "a"], ["secrets", "1", "key"]]
     assert "hush" not in out
     for wrong, why in (
-        (pack_backup(*state)[:-1], "the backup is damaged"),
-        (pack_backup(*state, kind=b"Future"), "objects of kind Future, which this version does not know"),
-        (pack_backup(*state[1:]), "the backup holds no cluster"),
+        (pack_backup(*state)[:-1], "the backup is corrupt"),
+        (pack_backup(*state, kind=b"Future"), "objects of unknown kind Future"),
+        (pack_backup(*state[1:]), "the backup contains no cluster"),
     ):
         code, out, told = verify(wrong)
         assert (code, out) == (1, "")
@@ -125,6 +125,6 @@ def test_forget_lists_objects_that_remain_before_downgrade(
     with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/forget": said}) as daemon:
         assert run(["-H", daemon.url, "cluster", "forget", "--force"]) == 0
     assert capsys.readouterr().out.splitlines() == [
-        "Forgotten: nothing.",
-        "Left: users (anna). Remove them, too, if the older version does not know them.",
+        "Removed: nothing.",
+        "Remaining: users (anna). Remove these too if the older version does not support them.",
     ]

@@ -133,8 +133,8 @@ def test_ignored_keys_produce_warnings(tmp_path: Path) -> None:
     found = load_stack(tmp_path, "services: {a: {image: x, build: ., network_mode: 'service:b'}}")
     translate_services(found)
     assert found.notes == [
-        "Ignoring services.a.build: a deploy takes images that are there already",
-        "Ignoring services.a.network_mode: service:b: containers of a stack are on its own networks",
+        "Ignoring services.a.build: deploying a stack does not build images",
+        "Ignoring services.a.network_mode: service:b: containers use the stack's networks",
     ]
 
 
@@ -191,13 +191,13 @@ def test_env_files_are_interpolated_for_projects_but_literal_for_stacks(tmp_path
     ("text", "part"),
     [
         ("services: {a: {image: x, nonsense: 1}}", "services.a: unsupported key 'nonsense'"),
-        ("services: {a: {image: x, privileged: maybe}}", "services.a.privileged: true or false is needed"),
-        ("services: {a: {image: x, hostname: [b]}}", "services.a.hostname: a text is needed, not a list"),
-        ("services: {a: {image: x, ports: 80}}", "services.a.ports: a list is needed"),
+        ("services: {a: {image: x, privileged: maybe}}", "services.a.privileged: must be true or false"),
+        ("services: {a: {image: x, hostname: [b]}}", "services.a.hostname: must be a string, not a list"),
+        ("services: {a: {image: x, ports: 80}}", "services.a.ports: must be a list"),
         ("services: {a: {image: x, deploy: {replicas: many}}}", "services.a.deploy.replicas: invalid value 'many'"),
         (
             "{services: {a: {image: x}}, networks: {default: {driver: macvlan}}}",
-            "networks.default: services need a network of the whole swarm",
+            "networks.default: driver 'macvlan' is not supported because services require a swarm-scoped network",
         ),
         ("services: {a: {image: x, deploy: {replica: 1}}}", "services.a.deploy: unsupported key 'replica'"),
         ("services: {a: {}}", "image is required"),
@@ -208,32 +208,35 @@ def test_env_files_are_interpolated_for_projects_but_literal_for_stacks(tmp_path
         ("services: {a: {image: '${MISSING:?needed}'}}", "required variable MISSING is missing a value: needed"),
         ("services: {a: {image: '${'}}", "line 1: services.a.image: invalid interpolation"),
         ("services: {a: {image: x, hostname: '$$$(date)'}}", "line 1: services.a.hostname: invalid interpolation"),
-        ("services: [a]", "line 1: services: a map is needed, not a list"),
+        ("services: [a]", "line 1: services: must be a mapping, not a list"),
         ("networks: {}", "no services"),
-        ("- a", "a map with `services`"),
-        ("a: [", "compose.yml, line 1: [ or {"),
-        ("services:\n  a: {image: x}\n  a: {image: y}", "line 3: the key 'a' is there already, in line 2"),
+        ("- a", "must be a mapping with a `services` key"),
+        ("a: [", "compose.yml, line 1: unclosed [ or {"),
+        ("services:\n  a: {image: x}\n  a: {image: y}", "line 3: key 'a' is already defined on line 2"),
         ("top: 1", "line 1: unsupported key 'top'"),
-        ("services: {a: {image: x}}\ndb: {image: y}", "line 2: 'db' is no section of the file: put it under services:"),
+        ("services: {a: {image: x}}\ndb: {image: y}", "line 2: 'db' is not a top-level key: indent it under services:"),
         (
             "services:\nimage: x",
-            "line 2: 'image' is no section of the file: put it under services: and the service's name",
+            "line 2: 'image' is not a top-level key: indent it under services: and a service name",
         ),
         ("services: {a: {imgae: x}}", "services.a: unsupported key 'imgae': did you mean 'image'?"),
         ("services: {a: {image: x, env: {}}}", "unsupported key 'env': did you mean 'environment'?"),
         (
             "services: {a: {image: x, volumes: [data/x:/x]}}",
-            "'data/x' is not defined under volumes: write ./data/x for a folder",
+            "'data/x' is not defined under volumes: use ./data/x to mount a directory",
         ),
         ("{services: {a: {image: x, volumes: [dta:/x]}}, volumes: {data: {}}}", "under volumes: did you mean 'data'?"),
         (
             "services: {a: {image: x, networks: [{n: {}}]}}",
-            "services.a.networks: a text is needed, not a map: leave out the dash",
+            "services.a.networks: must be a string, not a mapping: remove the dash",
         ),
-        ("services: {a: {image: x, replicas: 2}}", "unsupported key 'replicas': put it under deploy"),
-        ("services: {a: {image: x, deploy: {memory: 2m}}}", "unsupported key 'memory': put it under resources.limits"),
-        ("services:\n  a:\n    image:x", "services.a: a space is missing behind the colon: write 'image: x'"),
-        ("services:\n  a:\n    image: x\n    environment:\n      - A: b", "services.a.environment: write NAME=VALUE"),
+        ("services: {a: {image: x, replicas: 2}}", "unsupported key 'replicas': move it under deploy"),
+        ("services: {a: {image: x, deploy: {memory: 2m}}}", "unsupported key 'memory': move it under resources.limits"),
+        ("services:\n  a:\n    image:x", "services.a: missing space after the colon: use 'image: x'"),
+        (
+            "services:\n  a:\n    image: x\n    environment:\n      - A: b",
+            "services.a.environment: use either '- NAME=VALUE' or 'NAME: VALUE'",
+        ),
     ],
 )
 def test_invalid_compose_file_is_rejected_with_hint(tmp_path: Path, text: str, part: str) -> None:
@@ -370,7 +373,9 @@ def test_static_ip_is_kept_only_if_within_network_subnet(tmp_path: Path) -> None
     assert found == [{"Target": "shop_n", "Aliases": ["a"], "IPv4Address": "10.99.0.9"}]
     elsewhere = load_stack(tmp_path, text % "10.98.0.0/24")
     assert translate_services(elsewhere)["a"]["TaskTemplate"]["Networks"] == [{"Target": "shop_n", "Aliases": ["a"]}]
-    assert [note.partition(": ")[2] for note in elsewhere.notes] == ["no subnet of network n in the file has 10.99.0.9"]
+    assert [note.partition(": ")[2] for note in elsewhere.notes] == [
+        "10.99.0.9 is not in any subnet declared for network n"
+    ]
 
 
 def test_service_mac_address_applies_to_highest_priority_network(tmp_path: Path) -> None:
@@ -384,7 +389,7 @@ def test_service_mac_address_applies_to_highest_priority_network(tmp_path: Path)
     assert found == [{"Target": "shop_default", "Aliases": ["w"], "MacAddress": "02:00:00:00:00:0a"}]
     for wrong, said in (
         ("mac_address: x", "invalid MAC"),
-        ("mac_address: '02:00:00:00:00:0A', network_mode: host", "no interface"),
+        ("mac_address: '02:00:00:00:00:0A', network_mode: host", "cannot be used with network_mode host"),
     ):
         with pytest.raises(InvalidArgument, match=f"services.w.mac_address: .*{said}"):
             translate_service(tmp_path, "w", f"services: {{w: {{image: x, {wrong}}}}}")

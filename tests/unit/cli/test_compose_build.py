@@ -34,11 +34,11 @@ def test_images_used_as_contexts_are_built_first(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("services", "said"),
     [
-        ("a: {build: {additional_contexts: {x: 'service:b'}}}", "line 1: .*service 'b' is not in the project"),
-        ("a: {build: {additional_contexts: [x]}}", "x has no place: write x=PLACE"),
+        ("a: {build: {additional_contexts: {x: 'service:b'}}}", "line 1: .*service 'b' is not defined in the project"),
+        ("a: {build: {additional_contexts: [x]}}", "context x has no location: expected x=LOCATION"),
         (
             "a: {build: {additional_contexts: {x: 'service:b'}}}, b: {build: {additional_contexts: {x: 'service:a'}}}",
-            "it would be built with its own image: (a → b → a|b → a → b)",
+            "build dependency cycle: (a → b → a|b → a → b)",
         ),
     ],
 )

@@ -52,9 +52,9 @@ def test_copy_destination_is_resolved(
 @pytest.mark.parametrize(
     ("is_folder", "target", "there", "part"),
     [
-        (True, "/t", FILE, "over the file"),
+        (True, "/t", FILE, "cannot overwrite file /t with a directory"),
         (False, "/t/", ABSENT, "does not exist"),
-        (False, "/t/", FILE, "not a folder"),
+        (False, "/t/", FILE, "not a directory"),
     ],
 )
 def test_invalid_copy_destination_is_rejected(is_folder: bool, target: str, there: PathKind, part: str) -> None:
@@ -160,7 +160,7 @@ def test_files_belong_to_current_user_unless_owners_are_preserved(tmp_path: Path
 
 
 def test_corrupt_archive_is_rejected(tmp_path: Path) -> None:
-    with pytest.raises(CliError, match="broken"):
+    with pytest.raises(CliError, match="invalid archive from the container"):
         extract_tar(iter([b"no tar at all" * 100]), CopyDestination(str(tmp_path), "x"))
 
 

@@ -39,7 +39,7 @@ def test_missing_credential_helper_warns_and_continues_anonymously(
     kept = json.loads((tmp_path / "config.json").read_text())
     (tmp_path / "config.json").write_text(json.dumps({**kept, "credHelpers": {"other.io": "none"}}))
     assert list(CredentialStore({"DOCKER_CONFIG": str(tmp_path)}).get_all()) == ["r.io"]
-    assert "WARNING: the credential helper docker-credential-none cannot be run" in capsys.readouterr().err
+    assert "WARNING: cannot run credential helper docker-credential-none" in capsys.readouterr().err
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     assert image_auth_headers("other.io/x") == {"X-Registry-Auth": encode_auth_header({})}
 
@@ -63,7 +63,7 @@ esac
     accounts.remove("r.io")
     assert accounts.get("r.io") == {}
     (tmp_path / "config.json").write_text('{"credHelpers": {"r.io": "none"}}')
-    with pytest.raises(CliError, match="docker-credential-none cannot be run"):
+    with pytest.raises(CliError, match="cannot run credential helper docker-credential-none"):
         CredentialStore({"DOCKER_CONFIG": str(tmp_path)}).get("r.io")
 
 

@@ -66,7 +66,7 @@ def test_secrets_and_compose_files_are_not_synced_unless_named(tmp_path: Path) -
     """
     write_files(tmp_path, "test.yaml", text=text)
     rule, named = load_watch_rules(Project("shop", load_compose([str(tmp_path / "test.yaml")], {})))
-    assert named.files.is_watched(named.root), "who names a file means it"
+    assert named.files.is_watched(named.root), "an explicitly named file must be watched"
     names = ("keys/db", "keys/other", "base.yaml", "test.yaml")
     assert [name for name in names if rule.files.is_watched(f"{rule.root}/{name}")] == ["keys/other"]
 
@@ -79,20 +79,25 @@ def test_dockerfile_specific_ignore_file_takes_precedence(tmp_path: Path) -> Non
     [rule] = rules(tmp_path, f"web: {{{build}}}")
     assert rule.files.is_watched(f"{rule.root}/x.go")
     assert not rule.files.is_watched(f"{rule.root}/x.py")
-    assert not rule.files.is_watched(f"{rule.root}/sub/x.go"), "as in a .dockerignore, * stays in one folder"
+    assert not rule.files.is_watched(f"{rule.root}/sub/x.go"), (
+        "as in .dockerignore, * must not match across directories"
+    )
 
 
 @pytest.mark.parametrize(
     ("service", "said"),
     [
-        ("develop: {watch: [{action: rebuild, path: a}]}", r"line 1: .*watch\[0\].action: there is nothing to rebuild"),
-        ("develop: {watch: [{action: sync, path: a}]}", "sync needs a target"),
-        ("develop: {watch: [{action: sync+exec, path: a, target: /a}]}", "needs exec with a command"),
+        (
+            "develop: {watch: [{action: rebuild, path: a}]}",
+            r"line 1: .*watch\[0\].action: rebuild requires the service to have a build section",
+        ),
+        ("develop: {watch: [{action: sync, path: a}]}", "sync requires a target path"),
+        ("develop: {watch: [{action: sync+exec, path: a, target: /a}]}", r"requires exec\.command"),
         ("develop: {watch: [{action: copy, path: a}]}", "unknown action 'copy'"),
         ("develop: {watch: [{action: restart}]}", "path is required"),
         ("develop: {watch: [{action: restart, path: a, to: b}]}", "unsupported key 'to'"),
-        ("develop: {watch: [{action: restart, path: a, ignore: ['!']}]}", "nothing behind its '!'"),
-        ("command: x", "none has a key develop.watch"),
+        ("develop: {watch: [{action: restart, path: a, ignore: ['!']}]}", "'!' without a pattern"),
+        ("command: x", "no service has a develop.watch section"),
     ],
 )
 def test_invalid_watch_rules_are_rejected(tmp_path: Path, service: str, said: str) -> None:
@@ -104,7 +109,7 @@ def test_bind_mounted_directory_is_not_synced(tmp_path: Path, capsys: pytest.Cap
     watch = "[{action: sync, path: src/a, target: /a}, {action: restart, path: src/a}]"
     [rule] = rules(tmp_path, f"web: {{image: x, volumes: ['./src:/src'], develop: {{watch: {watch}}}}}")
     assert rule.action == "restart"
-    assert "src/a is a volume of the container already" in capsys.readouterr().err
+    assert "src/a is already bind-mounted into the container" in capsys.readouterr().err
 
 
 class WatchedTree:
@@ -134,7 +139,9 @@ def test_scan_reports_changes_since_previous_scan(tmp_path: Path) -> None:
     assert looked.look(".") >= {"b", "b/z", "b/c/d", "b/e/f/g", "moved", "moved/e/f/g"}
     shutil.rmtree(tmp_path / "a")
     write_files(tmp_path, "a/x")  # recreated, as by a git checkout
-    assert looked.look(".", "a") >= {"a/x", "a/y"}, "the kernel tells of both: it may have the old one's number"
+    assert looked.look(".", "a") >= {"a/x", "a/y"}, (
+        "inotify reports both directories, and the new one may reuse the old inode number"
+    )
     shutil.rmtree(tmp_path / "moved")
     write_files(tmp_path, "moved")
     assert looked.look(".") >= {"moved", "moved/c/d"}
@@ -148,7 +155,7 @@ def test_watched_directory_can_be_deleted_and_recreated(tmp_path: Path) -> None:
     write_files(top, "x/y")
     assert looked.look() == {"x", "x/y"}
     shutil.rmtree(top)
-    assert looked.look("x") == {"x", "x/y"}, "not the folder itself, which the container keeps"
+    assert looked.look("x") == {"x", "x/y"}, "the root directory itself must stay in the container"
     write_files(top, "z")
     assert looked.look("x") == {"z"}
 
@@ -234,14 +241,14 @@ def test_pending_syncs_restarts_and_execs_are_tracked_per_container(tmp_path: Pa
     assert not changes.pending_since(2, 2).restart
     changes.record_changes(2, [f"{top}/again"])
     assert changes.pending_since(3, 3).restart
-    assert not changes.pending_since(3, 4).restart, "its program began after the change"
+    assert not changes.pending_since(3, 4).restart, "the container's process started after the change"
     changes.record_changes(3, [f"{top}/hooks/a", f"{top}/hooks/b"])
     assert [command["Command"] for command in changes.pending_since(4, 4).commands] == [["reload", "now"]]
     until = changes.last_sequence
     changes.record_changes(0, [f"{top}/src/z"])
     changes.record_build(until)
     new = changes.pending_since(NEVER_SYNCED, changes.last_sequence)
-    assert {*new.files} == {"begin/a", "far/x", "src/z"}, "the rest is in the image"
+    assert {*new.files} == {"begin/a", "far/x", "src/z"}, "the other files are in the image"
     assert not new.restart
 
 
@@ -280,7 +287,7 @@ def test_symlink_that_replaces_a_directory_is_not_followed(tmp_path: Path) -> No
     top.symlink_to(away / "src")
     write_files(away, "src/kept/z")
     assert _split_uploads_and_removals({"app/kept/z": f"{top}/kept/z"}, {str(top)})[0], (
-        "the folder that is followed may be a link"
+        "the watched directory itself may be a symlink"
     )
 
 
@@ -309,7 +316,7 @@ def test_replaced_images_are_removed_once_unused() -> None:
         client.ids["web:latest"] = id
         replaced.record_build({"web": ("web:latest", "")})
         replaced.prune()
-    assert client.removed == ["sha256:2"], "the first one is still in use"
+    assert client.removed == ["sha256:2"], "the first image is still in use"
     client.used.clear()
     client.ids["web:4"] = "sha256:4"
     replaced.record_build({"web": ("web:4", "")})

@@ -32,7 +32,7 @@ def test_findings_are_listed_and_errors_exit_with_1(tmp_path: Path, capsys: pyte
         "error     a: it is full",
         "          → `shoal system prune`",
         "warning   they differ\\x1b[2J",
-        "Looked at 2 nodes: 1 error, 1 warning.",
+        "Checked 2 nodes: 1 error, 1 warning.",
     ]
 
 
@@ -49,7 +49,7 @@ def test_identical_findings_are_grouped_across_nodes(tmp_path: Path, capsys: pyt
     assert told[::2] == [
         "error     n0, n1, n2, n3, n4 and 2 more: it is full",
         "error     a: it is old",
-        "Looked at 2 nodes: 2 errors.",
+        "Checked 2 nodes: 2 errors.",
     ]
 
 
@@ -61,7 +61,7 @@ def test_warnings_exit_with_0(tmp_path: Path, capsys: pytest.CaptureFixture[str]
 
 def test_summary_without_findings(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run_doctor(tmp_path, [])[0] == 0
-    assert capsys.readouterr().out == "Looked at 2 nodes: all is well.\n"
+    assert capsys.readouterr().out == "Checked 2 nodes: no problems found.\n"
 
 
 def test_findings_can_be_formatted_with_a_template(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

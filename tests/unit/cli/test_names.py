@@ -69,12 +69,12 @@ def test_only_project_name_is_read_from_local_compose_file(
     (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: $TAG, command: 1, nonsense: 2}}\n")
     (tmp_path / ".env").write_text("PASSWORD=pa$word\n")
     assert run(["top", "web"]) == 0
-    assert capsys.readouterr() == ("PID\n7\n", "service shop_web has 2 tasks: this is shop_web.1\n")
+    assert capsys.readouterr() == ("PID\n7\n", "service shop_web has 2 running tasks; using shop_web.1\n")
 
 
 def test_service_name_resolves_to_its_first_task(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["top", "shop_web"]) == 0
-    assert capsys.readouterr() == ("PID\n7\n", "service shop_web has 2 tasks: this is shop_web.1\n")
+    assert capsys.readouterr() == ("PID\n7\n", "service shop_web has 2 running tasks; using shop_web.1\n")
 
 
 def test_short_service_name_resolves_in_project_directory(
@@ -89,7 +89,7 @@ def test_short_service_name_resolves_in_project_directory(
 @pytest.mark.parametrize(
     ("name", "told"),
     [
-        ("shop", "shop is a stack: name one of its services, shop_db, shop_web"),
+        ("shop", "shop is a stack: specify one of its services (shop_db, shop_web)"),
         ("shop_wbe", "No such container: shop_wbe. Did you mean shop_web?"),
         ("mail", "No such container: mail. Did you mean mailer?"),
         ("nothing", "No such container: nothing\n"),
@@ -107,7 +107,7 @@ def test_ambiguous_name_is_rejected(tmp_path: Path, daemon: FakeDaemon, capsys: 
     write_compose_file(tmp_path, "shop")
     assert run(["top", "web"]) == 1
     assert capsys.readouterr().err == (
-        "web is ambiguous: service shop_web, of the compose file here, or service web (s4)\n"
+        "web is ambiguous: it matches both service shop_web from the local compose file and service web (s4)\n"
     )
 
 
@@ -180,7 +180,7 @@ def test_service_name_takes_precedence_over_container_id_prefix(
     assert run(["port", "db"]) == 0
     assert capsys.readouterr().out == "5432/tcp -> 0.0.0.0:15432\n"
     assert run(["rm", "-f", "db"]) == 0
-    assert capsys.readouterr().err.endswith("db is a service: `shoal service rm db` removes it\n")
+    assert capsys.readouterr().err.endswith("db is a service: run `shoal service rm db` to remove it\n")
     assert not any(line.startswith("DELETE") for line in daemon.lines)
 
 
@@ -189,8 +189,8 @@ def test_rm_of_service_or_stack_suggests_the_right_command(
 ) -> None:
     assert run(["rm", "shop_web", "shop"]) == 1
     told = capsys.readouterr().err
-    assert "`shoal service rm shop_web` removes it" in told
-    assert "`shoal down -p shop` removes it" in told
+    assert "run `shoal service rm shop_web` to remove it" in told
+    assert "run `shoal down -p shop` to remove it" in told
 
 
 def test_wait_on_service_prints_task_exit_codes(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
@@ -199,7 +199,7 @@ def test_wait_on_service_prints_task_exit_codes(daemon: FakeDaemon, capsys: pyte
     ended[1]["Status"] = {"State": "failed", "Err": "no such program"}
     daemon.answers["GET /tasks"] = json_response(ended)
     assert run(["wait", "shop_web"]) == 1
-    assert capsys.readouterr() == ("4\n", "a task of shop_web could not start: no such program\n")
+    assert capsys.readouterr() == ("4\n", "a task of service shop_web failed to start: no such program\n")
 
 
 def test_undeployed_compose_service_suggests_shoal_up(
@@ -208,14 +208,14 @@ def test_undeployed_compose_service_suggests_shoal_up(
     (tmp_path / "compose.yaml").write_text("name: other\nservices: {mail: {image: mail}}\n")
     assert run(["top", "mail"]) == 1
     assert capsys.readouterr().err.endswith(
-        "No such container: mail. The compose file here has it: `shoal up mail` starts it\n"
+        "No such container: mail. It is defined in the local compose file: run `shoal up mail` to start it\n"
     )
 
 
 def test_error_for_task_on_another_node_is_shown_unchanged(
     daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    told = "No such container: shop_web.1: this task's container is shop_web.1.t on node two: ask there"
+    told = "No such container: shop_web.1: this task's container is shop_web.1.t on node two"
     daemon.answers["POST /containers/shop_web.1/pause"] = error_response(404, told)
     assert run(["pause", "shop_web.1"]) == 1
     assert capsys.readouterr().err == f"Error response from daemon: {told}\n"

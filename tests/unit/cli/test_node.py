@@ -44,14 +44,20 @@ def test_stats_show_cpu_memory_and_disk_usage(tmp_path: Path, capsys: pytest.Cap
         ["b.lan", "Ready", "100%", "1GiB / 8GiB", "12%", "--", "--"],
         ["gone.lan", "Down", "--", "--", "--", "--", "--"],
     ]
-    assert err == "these nodes do not answer: gone.lan\n"
+    assert err == "no response from nodes: gone.lan\n"
 
 
 @pytest.mark.parametrize("busy", [False, True])
 def test_ok_to_stop_reports_blockers_and_sets_exit_code(
     busy: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    finding = {"level": "warning", "node": "", "topic": "services", "text": "web runs nowhere else", "next": "drain it"}
+    finding = {
+        "level": "warning",
+        "node": "",
+        "topic": "services",
+        "text": "web runs only on this node",
+        "next": "drain it",
+    }
     found = json_response({"node_id": "x", "node": "a", "state": "ready", "findings": [finding] * busy, "returning": 2})
     answers = {"GET /shoal/v1/cluster/nodes/x/absence": found, "GET /info": json_response({"Swarm": {"NodeID": "x"}})}
     with fake_daemon(tmp_path, answers) as daemon:
@@ -60,7 +66,7 @@ def test_ok_to_stop_reports_blockers_and_sets_exit_code(
         assert run(["-H", daemon.url, "node", "ok-to-stop", "x", "--format", "{{.Topic}}"]) == int(busy)
     assert capsys.readouterr().out.split() == ["services"] * busy
     assert told == (
-        ["a should not stop now:", "warning   web runs nowhere else", "          → drain it"]
+        ["a is not safe to stop:", "warning   web runs only on this node", "          → drain it"]
         if busy
-        else ["a may stop now.", "Containers outside of services that start again with it: 2."]
+        else ["a is safe to stop.", "Standalone containers that will restart with the node: 2."]
     )

@@ -44,7 +44,9 @@ def test_service_is_not_sent_if_manager_would_drop_a_field(
     }
     with fake_daemon(tmp_path, answers) as daemon:
         code = run(["-H", daemon.url, *command])
-    refused = f"manager m1 is of an earlier release, which knows no {GATED_FIELDS[field][1]}" in capsys.readouterr().err
+    refused = (
+        f"manager m1 runs an older release that does not support {GATED_FIELDS[field][1]}" in capsys.readouterr().err
+    )
     sent = any(line.startswith("POST") for line in daemon.lines)
     assert (code, sent, refused) == ((0, True, False) if knows else (1, False, True))
 
@@ -55,4 +57,4 @@ def test_unsupported_commands_suggest_an_upgrade(
 ) -> None:
     with fake_daemon(tmp_path, {"GET /services/web": json_response(SERVICE)}) as daemon:
         assert run(["-H", daemon.url, *command.split()]) == 1
-    assert "of an earlier release, to be upgraded first" in capsys.readouterr().err
+    assert "the daemon is not a Shoal daemon, or it must be upgraded first" in capsys.readouterr().err

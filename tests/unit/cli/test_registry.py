@@ -41,7 +41,7 @@ def test_references_are_split_into_repository_and_tag_or_digest(text: str, repos
 
 @pytest.mark.parametrize("text", ["app", "localhost:5000/app", "team/app"])
 def test_reference_without_tag_or_digest_is_rejected(text: str) -> None:
-    with pytest.raises(CliError, match="say what to remove"):
+    with pytest.raises(CliError, match="has no tag or digest"):
         split_registry_reference(text)
     assert strip_registry_host(text).endswith("app")
 
@@ -69,8 +69,8 @@ def test_df_shows_nodes_and_replication_status(tmp_path: Path, capsys: pytest.Ca
     said = capsys.readouterr().out
     assert "one" in said
     assert "n2" in said
-    assert "Copies: 2 of each; copies on a node that is down are replaced after 60 s" in said
-    assert "Thin:   5 blobs" in said
+    assert "Replicas:         2 per blob; replaced after a node has been down for 60s" in said
+    assert "Under-replicated: 5 blobs" in said
 
 
 def test_tags_lists_tags_of_a_repository(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -97,7 +97,7 @@ def test_gc_sends_options_and_prints_summary(tmp_path: Path, capsys: pytest.Capt
     answers = {f"POST {PATH}/collect": json_response({"manifests": 1, "blobs": 2, "size": 3000})}
     asked = _run(tmp_path, answers, "gc -f --untagged --grace 2m")
     assert json.loads(asked[0][1]) == {"grace": 120, "untagged": True}
-    assert capsys.readouterr().out == "Removed 1 manifests and 2 blobs: 3kB on each node that has them\n"
+    assert capsys.readouterr().out == "Removed 1 manifests and 2 blobs (3kB per replica)\n"
 
 
 def test_update_sends_replication_settings(tmp_path: Path) -> None:

@@ -46,5 +46,5 @@ def test_scale_flag_overrides_compose_file() -> None:
 
 def test_unknown_service_is_rejected() -> None:
     for given in (ProjectOptions(services=["no"]), ProjectOptions(scales=[("no", 1)])):
-        with pytest.raises(CliError, match=r"no such service: no\. The file has cache, db"):
+        with pytest.raises(CliError, match=r"no such service: no \(available: cache, db"):
             find_project(given, {})

@@ -123,8 +123,8 @@ def test_create_flags_map_to_task_template() -> None:
         ("--mode global --replicas 2", "replicas can only be used"),
         ("--max-concurrent 2", "replicated-job mode"),
         ("--placement-pref binpack=x", "spread="),
-        ("-p target=80,mode=mesh", "mode of ingress, host"),
-        ("--network name=a,ip=1.2.3.4", "only alias and driver-opt"),
+        ("-p target=80,mode=mesh", "mode one of ingress, host"),
+        ("--network name=a,ip=1.2.3.4", "only the alias and driver-opt options"),
         ("--update-max-failure-ratio 2", "not in the range"),
         ("--generic-resource gpu", "name=count"),
     ],
@@ -212,7 +212,7 @@ def test_port_policy_health_port_and_proxy_protocol_are_parsed() -> None:
         {"Protocol": "tcp", "TargetPort": 80, "PublishMode": "ingress", "PublishedPort": 8080, **local}
     ]
     assert parse_service_ports("target=80,proxy-protocol=v2")[0]["ProxyProtocol"] == "v2"
-    with pytest.raises(ValueError, match="not within 1 to 65535"):
+    with pytest.raises(ValueError, match=r"out of range \(1 to 65535\)"):
         parse_service_ports("target=80,policy=local,health-port=0")
 
 
@@ -223,7 +223,7 @@ def test_port_range_publishes_each_port() -> None:
     assert published("8091-8093:80") == [(8091, 80), (8092, 80), (8093, 80)]
     assert published("8091-8092:80-81") == [(8091, 80), (8092, 81)]
     assert published("target=80,published=8091-8092,mode=host") == [(8091, 80), (8092, 80)]
-    with pytest.raises(ValueError, match="not of one length"):
+    with pytest.raises(ValueError, match="must be the same length"):
         parse_service_ports("8091-8093:80-81")
 
 

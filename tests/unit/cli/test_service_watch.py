@@ -79,18 +79,18 @@ def test_zero_monitor_period_waits_until_service_is_healthy(
 
 
 def test_unschedulable_tasks_are_reported_after_update(capsys: pytest.CaptureFixture[str]) -> None:
-    message = "update completed; tasks that no node takes: 1: no suitable node"
+    message = "update completed; unschedulable tasks: 1: no suitable node"
     run_watcher(("troubled", {"State": "completed", "Message": message}))
     assert capsys.readouterr().out.splitlines()[-1] == f"verify: {message}"
 
 
 def test_update_awaiting_approval_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     """The wait ends only once all tasks are up, because the service may have been scaled in the meantime."""
-    waits = {"State": "paused", "Message": "the others wait for approval"}
+    waits = {"State": "paused", "Message": "the other tasks are waiting for approval"}
     run_watcher(("changing", waits), ("well", waits))
     assert "exit 1" in capsys.readouterr().out
     run_watcher(("well", waits))
-    assert capsys.readouterr().out.splitlines()[-1] == "verify: the others wait for approval"
+    assert capsys.readouterr().out.splitlines()[-1] == "verify: the other tasks are waiting for approval"
 
 
 def test_scheduled_job_prints_next_run_without_waiting(capsys: pytest.CaptureFixture[str]) -> None:
@@ -190,6 +190,6 @@ def test_replicas_column_shows_completed_and_unhealthy_states() -> None:
     assert format_replicas({**service, "Health": {"Done": 0, "Wanted": 1}}, detailed=True) == "0/1"
     for why, shown in (
         ("unhealthy container: no curl", "0/1 (unhealthy)"),
-        ("waits for db: unhealthy container", "0/1"),
+        ("waiting for db: unhealthy container", "0/1"),
     ):
         assert format_replicas({**service, "Health": {"Why": why}}, detailed=True) == shown

@@ -223,7 +223,7 @@ def test_live_area_is_redrawn_after_terminal_resize(monkeypatch: pytest.MonkeyPa
         assert screen.told() == f"漢字漢字…\n{red}\n\\x1b[2J  …\n"
         size[:] = 5, 9
         area.update([red])
-        assert screen.told() == "↑6 \033[31m0123…\033[0m\n", "each had become two"
+        assert screen.told() == "↑6 \033[31m0123…\033[0m\n", "each line must have wrapped into two"
         area.print_above("said")
         assert screen.told() == "↑1 said\n\033[31m0123…\033[0m\n"
     assert screen.told() == f"↑1 {red}\n"

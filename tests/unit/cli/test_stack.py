@@ -48,11 +48,11 @@ def test_dotenv_file_is_parsed(tmp_path: Path, text: str, expected: dict[str, st
 @pytest.mark.parametrize(
     ("wrong", "sentence"),
     [
-        ("no variable", "write NAME=VALUE"),
-        ("=1", "write NAME=VALUE"),
-        ("MY B=1", "the name 'MY B' has a space in it"),
-        ("B='never ends\n\n", "the value has one quote too many, or is not closed"),
-        ('B="x"y"', "the value has one quote too many"),
+        ("no variable", "expected NAME=VALUE"),
+        ("=1", "expected NAME=VALUE"),
+        ("MY B=1", "variable name 'MY B' contains a space"),
+        ("B='never ends\n\n", "unbalanced quotes in the value: close the quote"),
+        ('B="x"y"', "unbalanced quotes in the value"),
     ],
 )
 def test_invalid_dotenv_line_is_reported_with_line_number(tmp_path: Path, wrong: str, sentence: str) -> None:
@@ -68,7 +68,10 @@ def test_unescaped_dollar_in_dotenv_value_warns(
     (tmp_path / ".env").write_text("A=1\nPASSWORD=pa$word\n")
     monkeypatch.chdir(tmp_path)
     find_project(ProjectOptions(), {})
-    assert capsys.readouterr().err == f"{tmp_path}/.env, line 2: word is not set, so it is empty (a $ itself is $$)\n"
+    assert (
+        capsys.readouterr().err
+        == f"{tmp_path}/.env, line 2: variable word is not set, defaulting to an empty string (use $$ for a literal $)\n"
+    )
 
 
 def test_project_files_name_and_profiles_are_discovered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,17 +117,17 @@ def test_plan_is_formatted_as_readable_diff() -> None:
         "~ service shop_web",
         "    image          web:1 → web:1@aaaaaaaaaaaa",
         "    environment.A  1 → none",
-        "    1 task restarts: image",
+        "    1 task will restart: image",
         "+ service shop_new",
         "    image  new",
         "    no suitable node",
         "+ service shop_ports",
         "    ports  80:80",
         "> service shop_init",
-        "    2 tasks ended, and will run again",
-        "2 to create, 1 to change, 1 to remove, 1 to run again; 1 running task restarts",
+        "    2 tasks exited and will run again",
+        "2 to create, 1 to change, 1 to remove, 1 to run again; 1 running task will restart",
     ]
-    assert format_plan({"Name": "shop", "Steps": steps[4:5]}) == ["Nothing changes: shop is as the file says"]
+    assert format_plan({"Name": "shop", "Steps": steps[4:5]}) == ["No changes: stack shop is up to date"]
 
 
 def test_health_text_shows_progress_and_reason() -> None:
@@ -162,7 +165,7 @@ def test_wait_requires_new_tasks_to_stay_up(
 
     def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
         state, why = ("failed", "exit 3") if ended[0] and now[0] > 24 else ("well", "")
-        state, why = ("changing", "fetching the image") if now[0] < 21 else (state, why)
+        state, why = ("changing", "pulling image") if now[0] < 21 else (state, why)
         told = {"State": state, "Why": why, "Wanted": 1, "Ready": int(state == "well"), "Done": 0, "Running": 0}
         return [{"Spec": {"Name": "shop_web"}, "Health": told}]
 
@@ -171,22 +174,22 @@ def test_wait_requires_new_tasks_to_stay_up(
     assert DeploymentMonitor(client, plan).wait_until_converged(StatusLines(["web"], live=False))
     assert now[0] == 26
     assert capsys.readouterr().err.splitlines() == [
-        "web  0/1 running: fetching the image",
-        "web  0/1 running: fetching the image, for 10 seconds",
-        "web  0/1 running: fetching the image, for 20 seconds",
-        "web  1/1 running: watched for a moment",
+        "web  0/1 running: pulling image",
+        "web  0/1 running: pulling image, for 10 seconds",
+        "web  0/1 running: pulling image, for 20 seconds",
+        "web  1/1 running: verifying that tasks are stable",
         "web  1/1 running",
     ]
     now[0], ended[0] = 21, True
     with pytest.raises(CliError, match=r"^service web: exit 3$"):
         DeploymentMonitor(client, plan).wait_until_converged(StatusLines(["web"], live=False), strict=True)
-    assert "exit 3" not in capsys.readouterr().err, "the error says it once"
+    assert "exit 3" not in capsys.readouterr().err, "the failure must be reported only once"
 
 
 @pytest.mark.parametrize(
     ("state", "why", "seconds", "end"),
     [
-        ("changing", "fetching the image", 20, ""),
+        ("changing", "pulling image", 20, ""),
         ("failing", "exec: not found", 0, "service web: exec: not found"),
         ("troubled", "no suitable node", 10, ""),
     ],
@@ -231,7 +234,7 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
     ]
     one_of_many: Any = SimpleNamespace(is_only_node=False, client=SimpleNamespace(host="10.0.0.1", is_local=False))
     found = [*service_addresses(one_of_many, service)]
-    assert (found[0], *found[2:4]) == (urls[1], "https://10.0.0.1:443", "port 3000/tcp of its tasks' nodes")
+    assert (found[0], *found[2:4]) == (urls[1], "https://10.0.0.1:443", "port 3000/tcp on each node that runs a task")
 
 
 @pytest.mark.parametrize("status", ["200 OK", "404 Not Found"])
@@ -280,7 +283,7 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
 def test_wait_fails_if_service_is_removed() -> None:
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
     client: Any = SimpleNamespace(get=lambda *_, **__: [])
-    with pytest.raises(CliError, match="service web: somebody removed it meanwhile"):
+    with pytest.raises(CliError, match="service web: removed during the deployment"):
         DeploymentMonitor(client, plan).wait_until_converged(StatusLines(()), strict=True)
 
 
@@ -295,11 +298,13 @@ def test_client_resolves_images_and_registry_for_older_daemon(tmp_path: Path) ->
         assert daemon.lines == []
         assert (node.registry, node.is_only_node, node.local_node) == ("localhost:5000", False, LocalNode("n1", "one"))
         project = Project("shop", compose, ["web"])
-        with pytest.raises(CliError, match="this daemon knows no stacks"):
+        with pytest.raises(CliError, match="this command is not supported: the daemon is not a Shoal daemon"):
             send_deployment(node, project, build_deployment(node, project, {}))
     assert [line.partition("?")[0] for line in daemon.lines] == [
         *(f"GET {path}" for path in said),
         "POST /shoal/v1/cluster/stacks/shop",
     ]
     sent = json.loads(daemon.requests[-1][1])
-    assert (sent["Images"]["web"]["Digest"], sent["Only"]) == ("sha256:1", []), "all of a stack without revisions"
+    assert (sent["Images"]["web"]["Digest"], sent["Only"]) == ("sha256:1", []), (
+        "a stack without revisions must be deployed in full"
+    )

@@ -70,8 +70,8 @@ def test_rotate_key_lists_pending_managers_and_adds_hint_after_delay(
     fake = serve(SWARM | {"KeyRotationInProgress": True, "KeyRotationAwaits": ["a", "b"]})
     monkeypatch.setattr(keys, "time", Mock(monotonic=lambda: moment[0], sleep=advance_state))
     assert run(["swarm", "rotate-key"]) == 0
-    waiting = [f"waiting for {who} to take the new key" for who in ("a, b", "b", "b")]
-    waiting[-1] += ": one that is locked needs `shoal swarm unlock`, one of an earlier release an upgrade"
+    waiting = [f"waiting for {who} to receive the new key" for who in ("a, b", "b", "b")]
+    waiting[-1] += ": run `shoal swarm unlock` on locked managers, and upgrade those on an older release"
     assert capsys.readouterr().err.splitlines() == waiting
 
 
@@ -122,8 +122,8 @@ def test_ca_rotate_with_detach_or_quiet_prints_no_progress(serve: Serve, capsys:
 @pytest.mark.parametrize(
     ("line", "part"),
     [
-        ("ca --cert-expiry 2h", "need --rotate"),
-        ("ca --rotate --ca-key /dev/null", "--ca-key needs --ca-cert"),
+        ("ca --cert-expiry 2h", "require --rotate"),
+        ("ca --rotate --ca-key /dev/null", "--ca-key requires --ca-cert"),
         ("ca --rotate --ca-cert /nonexistent", "cannot read /nonexistent"),
         ("ca --rotate --external-ca url=https://x", "protocol=cfssl,url=URL"),
     ],
@@ -161,7 +161,7 @@ def test_rotation_progress_counts_nodes_and_lists_unreachable_ones() -> None:
     nodes = [node("a", NEW_TLS_INFO), node("b", half), node("c", OLD_TLS_INFO, "down"), node("d", {})]
     now = rotation_progress(busy, nodes)
     assert (now.nodes, now.certified, now.trusting, now.unreachable, now.complete) == (4, 2, 1, ("c",), False)
-    assert now.lines[-1].startswith("  away: c: bring them back")
+    assert now.lines[-1].startswith("  unreachable: c: reconnect them")
     locked = {**node("e", OLD_TLS_INFO), "ManagerStatus": {"Reachability": "unreachable"}}
     assert rotation_progress(busy, [*nodes, locked]).unreachable == ("c", "e")
     assert not rotation_progress(SWARM, nodes).complete

@@ -11,7 +11,7 @@ from cli.endpoint import Endpoint
 from cli.show import table
 from cli.show.tasks import print_tasks
 
-ERROR_MESSAGE = "task: non-zero exit (3): cannot read /etc/app.conf; next try at 10:00:00 UTC"
+ERROR_MESSAGE = "task: non-zero exit (3): cannot read /etc/app.conf; retrying at 10:00:00 UTC"
 TASK = {
     "ID": "4xn08rt38tlvzj7lfzh68yy6z",
     "ServiceID": "shop_web",

@@ -88,9 +88,12 @@ def test_attached_streams_work_over_tls(tmp_path: Path, capfd: pytest.CaptureFix
 def test_untrusted_server_and_plaintext_client_both_fail(tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
     tls, other = make_certificate(tmp_path), make_certificate(tmp_path / "other")
-    with tls_server(tls, b"") as url, pytest.raises(ConnectError, match="TLS with localhost failed"):
+    with tls_server(tls, b"") as url, pytest.raises(ConnectError, match="TLS connection to localhost failed"):
         Client(parse_daemon_address(url, TlsConfig(other.ca, tls.cert, tls.key))).get("/version")
-    with tls_server(tls, b"") as url, pytest.raises(ConnectError, match=r"not HTTP|broke|closed"):
+    with (
+        tls_server(tls, b"") as url,
+        pytest.raises(ConnectError, match=r"invalid HTTP response|lost connection|closed"),
+    ):
         Client(parse_daemon_address(url)).get("/version")
 
 

@@ -14,5 +14,5 @@ def test_backup_column_shows_last_backup_and_current_progress() -> None:
     running = {"Since": now, "Percent": 40}
     assert backup_column(BackedUp=None, Saving=None) == ""
     assert backup_column(BackedUp=earlier) == "3 hours ago"
-    assert backup_column(BackedUp=earlier, Saving=running) == "3 hours ago, now 40 % (began 2 minutes ago)"
-    assert backup_column(BackedUp=None, Saving=running) == "now 40 % (began 2 minutes ago)"
+    assert backup_column(BackedUp=earlier, Saving=running) == "3 hours ago, in progress: 40% (started 2 minutes ago)"
+    assert backup_column(BackedUp=None, Saving=running) == "in progress: 40% (started 2 minutes ago)"

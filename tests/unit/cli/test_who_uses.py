@@ -52,6 +52,6 @@ def test_unused_secret_succeeds_but_unknown_name_fails(tmp_path: Path, capsys: p
     assert run_who_uses(tmp_path, "key", nodes=3, **there)[0] == 0
     assert capsys.readouterr() == ("Nothing uses secret key.\n", "")
     assert run_who_uses(tmp_path, "kye", **there)[0] == 1
-    assert capsys.readouterr() == ("", "Error response from daemon: no such thing: kye\n")
+    assert capsys.readouterr() == ("", "Error response from daemon: no such resource: kye\n")
     assert run_who_uses(tmp_path, "-q", "--type", "secret", "key", services=SERVICES)[0] == 0
     assert capsys.readouterr().out == "web\n"

@@ -21,8 +21,8 @@ def test_parsed_rule_contains_only_given_fields() -> None:
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("cpu=much", "invalid share 'much': write a whole number of percent, as 70%"),
-        ("cpu=-1%", "invalid share"),
+        ("cpu=much", "invalid percentage 'much': expected an integer such as 70%"),
+        ("cpu=-1%", "invalid percentage"),
         ("per-task=nan", "invalid number 'nan'"),
         ("per-task=x", "invalid number 'x'"),
         ("min", "invalid number ''"),

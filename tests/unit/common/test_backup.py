@@ -31,9 +31,9 @@ def test_plain_and_encrypted_backups_round_trip(plain: bytes, sealed: bytes) -> 
 
 
 def test_wrong_passphrase_is_rejected(sealed: bytes) -> None:
-    with pytest.raises(Unauthorized, match="this passphrase does not open the backup"):
+    with pytest.raises(Unauthorized, match="cannot decrypt the backup: incorrect passphrase"):
         cluster_backup.decrypt_backup(sealed, b"other")
-    with pytest.raises(InvalidArgument, match="is sealed"):
+    with pytest.raises(InvalidArgument, match="is encrypted"):
         cluster_backup.unpack_backup(sealed)
 
 
@@ -49,7 +49,7 @@ def test_any_modified_byte_or_truncation_is_detected(plain: bytes, sealed: bytes
 
 def test_non_backup_files_are_rejected() -> None:
     for foreign in (b"", b"PK\x03\x04", bytes(4096)):
-        with pytest.raises(InvalidArgument, match="no backup of a cluster"):
+        with pytest.raises(InvalidArgument, match="not a cluster backup"):
             cluster_backup.read_backup_header(foreign)
 
 

@@ -56,7 +56,7 @@ def test_excluded_directory_without_exceptions_can_be_skipped() -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "words"), [("[z-a]", "invalid pattern"), ("a[b", "never closed"), ("!", "behind its '!'")]
+    ("line", "words"), [("[z-a]", "invalid pattern"), ("a[b", "missing closing ]"), ("!", "'!' without a pattern")]
 )
 def test_a_bad_pattern_is_refused(line: str, words: str) -> None:
     with pytest.raises(InvalidArgument, match=words):
@@ -78,5 +78,5 @@ def test_arbitrary_patterns_are_evaluated_or_rejected(patterns: list[str], path:
 def test_legacy_encoding_is_rejected_in_patterns_but_allowed_in_comments() -> None:
     assert parse_dockerignore(decode_dockerignore("# Büro\r\n*.log\r\n".encode("cp1252"))) == ("*.log",)
     assert parse_dockerignore(decode_dockerignore("müll\n".encode("utf-16"))) == ("müll",)
-    with pytest.raises(InvalidArgument, match="not saved as UTF-8"):
+    with pytest.raises(InvalidArgument, match="not valid UTF-8"):
         parse_dockerignore(decode_dockerignore("müll\n".encode("cp1252")))

@@ -53,7 +53,7 @@ def test_regex_size_and_matching_time_are_bounded(monkeypatch: pytest.MonkeyPatc
         with pytest.raises(InvalidArgument, match="use fewer or"):
             Filters({"name": [large]}).matches_regex("name", "a")
     monkeypatch.setattr("common.text.regexes._MAX_CPU_SECONDS", 0.0)
-    with pytest.raises(InvalidArgument, match="too long: use simpler ones"):
+    with pytest.raises(InvalidArgument, match="timed out: use simpler expressions"):
         Filters({"name": ["a.{50}X"]}).matches_regex("name", "ab" * 60)
 
 

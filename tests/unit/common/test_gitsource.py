@@ -48,11 +48,11 @@ def test_git_reference_cannot_inject_options(address: str) -> None:
 @pytest.mark.parametrize(
     ("query", "said"),
     [
-        ("colour=red", "means nothing"),
-        ("ref=", "means nothing"),
-        ("submodules=maybe", "means nothing"),
-        ("ref=a&branch=b", "names two of branch"),
-        ("checksum=main", "is no commit"),
+        ("colour=red", "invalid query parameter"),
+        ("ref=", "invalid query parameter"),
+        ("submodules=maybe", "invalid query parameter"),
+        ("ref=a&branch=b", "conflicting values for branch"),
+        ("checksum=main", "invalid commit 'main'"),
     ],
 )
 def test_invalid_query_parameters_are_rejected(query: str, said: str) -> None:
@@ -72,7 +72,7 @@ def test_commit_that_does_not_match_checksum_is_rejected(tmp_path: Path) -> None
     (tmp_path / ".git").mkdir()
     (tmp_path / ".git" / "HEAD").write_text("abcdef1234\n")
     check_commit(GitSource("u", "main", checksum="abcdef1"), tmp_path)
-    with pytest.raises(InvalidArgument, match="abcdef1234 at 'main', not 1234567"):
+    with pytest.raises(InvalidArgument, match="'main' is at commit abcdef1234, expected 1234567"):
         check_commit(GitSource("u", "main", checksum="1234567"), tmp_path)
 
 
@@ -81,5 +81,5 @@ def test_subdirectory_cannot_escape_the_repository(tmp_path: Path) -> None:
     (tmp_path / "out").symlink_to("/etc")
     assert context_directory(GitSource("u", "", "in"), tmp_path) == tmp_path.resolve() / "in"
     for folder in ("out", "..", "missing", "../.."):
-        with pytest.raises(InvalidArgument, match="is no folder"):
+        with pytest.raises(InvalidArgument, match="is not a directory"):
             context_directory(GitSource("u", "", folder), tmp_path)

@@ -39,7 +39,7 @@ async def serve_handler(
         (OSError(28, "No space left on device", "/x"), 507, "no space left on device: /x"),
         (ValueError("odd"), 500, "internal error: ValueError: odd"),
         (ValueError("http://me:pass@x.example"), 500, "internal error: ValueError: http://***@x.example"),
-        (ConnectionResetError("of somebody else"), 500, "internal error: ConnectionResetError: of somebody else"),
+        (ConnectionResetError("upstream reset"), 500, "internal error: ConnectionResetError: upstream reset"),
     ],
 )
 async def test_handler_errors_become_json_responses(
@@ -60,7 +60,7 @@ async def test_undecodable_request_body_returns_400(tmp_path: Path) -> None:
         packed = {"Content-Encoding": "gzip"}
         async with session.get("http://x/", data=b"no gzip", headers=packed) as answer:
             assert answer.status == 400
-            assert "not what its headers say" in (await answer.json())["message"]
+            assert "does not match its headers" in (await answer.json())["message"]
 
 
 async def test_rejected_request_is_logged_without_query_and_truncated(tmp_path: Path) -> None:
@@ -71,7 +71,7 @@ async def test_rejected_request_is_logged_without_query_and_truncated(tmp_path: 
         async with serve_handler(tmp_path, handler) as (session, _), session.get("http://s/?password=1") as answer:
             assert answer.status == 409
     [line] = lines
-    assert (line["event"], line["method"], line["path"], line["status"]) == ("request refused", "GET", "/", 409)
+    assert (line["event"], line["method"], line["path"], line["status"]) == ("request rejected", "GET", "/", 409)
     assert line["error"] == "x" * 1000
 
 
@@ -132,7 +132,7 @@ async def test_shutdown_completes_while_handler_cleans_up_after_disconnect(
             finally:
                 ends.set()
                 await may_end.wait()
-        raise AssertionError("it waits for ever")
+        raise AssertionError("the handler must never return")
 
     async with serve_handler(tmp_path, handler) as (session, runner):
         asking = asyncio.create_task(session.get("http://s/").__aenter__())
@@ -152,14 +152,14 @@ async def test_pending_request_gets_503_on_shutdown(tmp_path: Path) -> None:
         async with http.while_connected(request):
             waits.set()
             await asyncio.Event().wait()
-        raise AssertionError("it waits for ever")
+        raise AssertionError("the handler must never return")
 
     async with serve_handler(tmp_path, handler) as (session, runner):
         answer = asyncio.create_task(session.get("http://s/").__aenter__())
         await waits.wait()
         await http.shutdown_server(runner)
         assert (await answer).status == 503
-        assert (await (await answer).json())["message"] == "this daemon stops: try again once it is back"
+        assert (await (await answer).json())["message"] == "the daemon is shutting down: try again after it restarts"
 
 
 async def test_disconnect_before_websocket_handshake_is_not_logged(

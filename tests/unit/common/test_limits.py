@@ -28,15 +28,15 @@ def test_error_names_the_limit_and_its_setting() -> None:
     with pytest.raises(InvalidArgument) as caught:
         limits.check_environment(["A=b"] * 10_001)
     assert caught.value.message == (
-        "the container has 10001 environment variables, and the limit is 10000: "
-        "ask for less, or raise it by the daemon's setting --limits environment=NUMBER"
+        "the container has 10001 environment variables, but the limit is 10000: reduce it, or raise the limit with "
+        "the daemon option --limits environment=NUMBER"
     )
 
 
 def test_the_setting_changes_a_limit() -> None:
     limits.configure_limits({"labels": 10})
     limits.check_labels({"a": "b"})
-    with pytest.raises(InvalidArgument, match="the labels have 11 characters, and the limit is 10"):
+    with pytest.raises(InvalidArgument, match="the labels total 11 characters, but the limit is 10"):
         limits.check_labels({"a": "0123456789"})
 
 
@@ -54,7 +54,7 @@ def test_values_added_by_shoal_or_the_image_do_not_count_toward_limits() -> None
 def test_label_limit_applies_to_volume_mounts() -> None:
     limits.configure_limits({"labels": 3})
     mount = Mount(type="volume", target="/data", volume_options=VolumeOptions(labels={"a": "bcd"}))
-    with pytest.raises(InvalidArgument, match="the labels have 4 characters, and the limit is 3"):
+    with pytest.raises(InvalidArgument, match="the labels total 4 characters, but the limit is 3"):
         input_limits.check_container_input([], {}, [mount])
 
 

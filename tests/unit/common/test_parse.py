@@ -78,7 +78,7 @@ def test_stored_service_with_out_of_range_integers_still_decodes() -> None:
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(known), type=Service) == known
 
 
-TOO_DEEP_ERROR = "invalid JSON: it is more than 100 objects and arrays deep"
+TOO_DEEP_ERROR = "invalid JSON: nesting exceeds 100 levels"
 
 
 @pytest.mark.parametrize(

@@ -18,5 +18,5 @@ async def test_connection_error_shows_address_without_object_reprs() -> None:
 
 def test_timeouts_and_generic_errors_are_described() -> None:
     assert describe_request_error(ValueError("it is odd")) == "it is odd"
-    assert describe_request_error(TimeoutError()) == "no answer in time"
+    assert describe_request_error(TimeoutError()) == "request timed out"
     assert describe_request_error(ConnectionResetError()) == "ConnectionResetError"

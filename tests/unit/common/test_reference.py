@@ -46,7 +46,7 @@ def test_short_name_round_trips(shown: str) -> None:
         ("app:", "invalid tag"),
         ("app:.dot", "invalid tag"),
         ("app:" + "x" * 129, "invalid tag"),
-        ("app@sha256:12", "no valid digest"),
+        ("app@sha256:12", "has an invalid digest"),
         ("-app", "invalid reference format"),
         ("../escape", "invalid reference format"),
         ("a b", "invalid reference format"),

@@ -49,16 +49,16 @@ def test_route_notation_is_parsed(text: str, found: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("", "write a name"),
-        ("shop example.com", "write a name"),
-        ("shop.example.com:http", "write a name"),
-        ("shop..example.com", "is no name that DNS knows"),
-        (f"{'a' * 64}.example.com", "is no name that DNS knows"),
-        ("shop_.*.com", "is no name that DNS knows"),
+        ("", r"expected HOST\[:PORT\]"),
+        ("shop example.com", r"expected HOST\[:PORT\]"),
+        ("shop.example.com:http", r"expected HOST\[:PORT\]"),
+        ("shop..example.com", "is not a valid hostname"),
+        (f"{'a' * 64}.example.com", "is not a valid hostname"),
+        ("shop_.*.com", "is not a valid hostname"),
         ("port=80", "address is required"),
         ("address=shop.example.com,colour=red", "invalid field 'colour'"),
         ("address=shop.example.com,strip=maybe", "true or false"),
-        ("address=shop.example.com,headers=DENY", "write NAME:VALUE"),
+        ("address=shop.example.com,headers=DENY", "expected NAME:VALUE"),
     ],
 )
 def test_invalid_route_is_rejected_with_reason(text: str, sentence: str) -> None:
@@ -75,7 +75,7 @@ def test_routes_from_labels_share_settings() -> None:
     }
     common = {"Port": 8000, "Headers": {"X-Frame-Options": "DENY"}}
     assert parse_route_labels(labels) == [{**SHOP, **common}, {"Host": "example.com", "Path": "/shop", **common}]
-    with pytest.raises(ValueError, match=r"unknown label shoal\.web\.colour: known are shoal\.web\.port"):
+    with pytest.raises(ValueError, match=r"unknown label shoal\.web\.colour: supported labels are shoal\.web\.port"):
         parse_route_labels({"shoal.web": "a.example", "shoal.web.colour": "red"})
 
 

@@ -39,5 +39,5 @@ def test_the_default_needs_no_files(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("setting", ["nobody", "stranger", "default"])
 def test_missing_range_error_explains_how_to_add_one(tmp_path: Path, setting: str) -> None:
-    with pytest.raises(InvalidArgument, match=r"has no 65536 ids in .*add a line like"):
+    with pytest.raises(InvalidArgument, match=r"has no range of 65536 IDs in .*add a line such as"):
         find_subids(tmp_path, setting, groups="")

@@ -13,7 +13,7 @@ async def test_work_is_restarted_after_system_errors(monkeypatch: pytest.MonkeyP
     runs = 0
 
     async def failing_subtask() -> None:
-        raise NoSpace("no space left on the disk for it")
+        raise NoSpace("no space left on device")
 
     async def fail_twice() -> None:
         nonlocal runs

@@ -73,28 +73,28 @@ def test_template_is_rendered(text: str, expected: str | None) -> None:
 @pytest.mark.parametrize(
     ("text", "part"),
     [
-        ("{{.Absent}}", 'no entry for key "Absent". Known are: Id, Name'),
+        ("{{.Absent}}", 'no entry for key "Absent". Available keys: Id, Name'),
         ("{{.Absent.Deeper}}", "no entry"),
         ("{{.Nothing.Field}}", "nil pointer"),
         ("{{.Id.Field}}", "can't evaluate field Field in a string"),
-        ("{{.Id", "no closing"),
-        ("{{if .Id}}x", "{{end}} is missing"),
+        ("{{.Id", "unclosed action"),
+        ("{{if .Id}}x", "missing {{end}}"),
         ("{{end}}", "unexpected {{end}}"),
         ("{{nosuch .Id}}", 'function "nosuch" not defined'),
         ('{{template "x"}}', "not supported"),
         ("{{index .Config.Env 7}}", "index out of range"),
         ("{{$y}}", "undefined variable"),
-        ("{{(.Id}}", "')' is missing"),
+        ("{{(.Id}}", "missing closing ')'"),
         ("{{.Id | .Name}}", "only functions"),
         ("{{}}{{|}}", "unexpected"),
         ('{{lt 1 "a"}}', "cannot compare"),
         ("{{len 3}}", "no length"),
         ('{{join 3 ","}}', "error calling join"),
-        ("{{break}}", "{{break}} stands in no range"),
-        ("{{if 0}}" + "{{else if 0}}" * 2000 + "{{end}}", "nested too deep"),
+        ("{{break}}", "{{break}} outside {{range}}"),
+        ("{{if 0}}" + "{{else if 0}}" * 2000 + "{{end}}", "nesting is too deep"),
         ('{{printf "%d" 1e999}}', "error calling printf"),
-        ('{{printf "%999999999d" 1}}', "999,999,999 characters is too long"),
-        ('{{pad "x" 1000001 0}}', "too long"),
+        ('{{printf "%999999999d" 1}}', "output of 999,999,999 characters exceeds the limit"),
+        ('{{pad "x" 1000001 0}}', "characters exceeds the limit"),
     ],
 )
 def test_template_errors_describe_the_problem(text: str, part: str) -> None:
@@ -117,6 +117,6 @@ def test_template_errors_describe_the_problem(text: str, part: str) -> None:
 )
 def test_untrusted_templates_have_step_and_size_limits(text: str) -> None:
     begun = time.process_time()
-    with pytest.raises(TemplateError, match=r"too many steps|too long"):
+    with pytest.raises(TemplateError, match=r"limit on steps|characters exceeds the limit"):
         Template(text, Rules(DOCKER_FUNCTIONS, 1_000_000)).render({})
-    assert time.process_time() - begun < 10, "reading takes time by the square of the length"
+    assert time.process_time() - begun < 10, "parsing must not take quadratic time"

@@ -32,10 +32,10 @@ def test_unicode_encodings_and_line_endings_are_normalized(data: bytes) -> None:
 @pytest.mark.parametrize(
     ("data", "sentence"),
     [
-        (b"a\r\nb = Zo\xeb", "line 2 is not UTF-8 (byte 0xeb): the file was saved in another encoding, as Windows-1252 (cp1252)"),
-        (b"a\nb\nc\0d", "line 3 holds a zero byte: this is no text file"),
-        (codecs.BOM_UTF16_LE + b"a\0b", "it begins as UTF-16 and breaks off at byte 2"),
-        (b"a" * (MAX_USER_FILE_SIZE + 1), "it is larger than 4 MiB"),
+        (b"a\r\nb = Zo\xeb", "line 2 is not valid UTF-8 (byte 0xeb), possibly Windows-1252"),
+        (b"a\nb\nc\0d", "not a text file: line 3 contains a NUL byte"),
+        (codecs.BOM_UTF16_LE + b"a\0b", "invalid UTF-16 at byte 2"),
+        (b"a" * (MAX_USER_FILE_SIZE + 1), "file exceeds the 4 MiB limit"),
     ],
 )  # fmt: skip
 def test_undecodable_file_error_explains_the_cause(data: bytes, sentence: str) -> None:

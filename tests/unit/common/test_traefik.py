@@ -49,17 +49,17 @@ def test_rules_are_parsed_into_hosts_and_paths(rule: str, expected: list[HostPat
 @pytest.mark.parametrize(
     ("rule", "why"),
     [
-        ("HostRegexp(`^.+\\.a.example$`)", "HostRegexp(`^.+\\.a.example$`) is not understood"),
-        ("Host(`a.example`) && !PathPrefix(`/admin`)", "'!' is not understood"),
-        ("Host(`a.example`) && Method(`GET`)", "Method(`GET`) is not understood"),
-        ("Host(`a.example`) && PathPrefix(`/{id:[0-9]+}`)", "PathPrefix(`/{id:[0-9]+}`) is not understood"),
-        ("PathPrefix(`/api`)", "it names no host"),
-        ("Host(`a.example`", "')' is missing"),
-        ("Host(`a.example`) Path(`/`)", "'Path' is not expected there"),
-        ("Host('a.example')", "\"'a.example')\" is not understood"),
-        ("Host:a.example", "':a.example' is not understood"),
-        ("", "it ends too early"),
-        (" && ".join(["(Host(`a.example`) || Host(`b.example`))"] * 20), "it has more than 100 combinations"),
+        ("HostRegexp(`^.+\\.a.example$`)", "HostRegexp(`^.+\\.a.example$`) is not supported"),
+        ("Host(`a.example`) && !PathPrefix(`/admin`)", "'!' is not supported in the rule"),
+        ("Host(`a.example`) && Method(`GET`)", "Method(`GET`) is not supported"),
+        ("Host(`a.example`) && PathPrefix(`/{id:[0-9]+}`)", "PathPrefix(`/{id:[0-9]+}`) is not supported"),
+        ("PathPrefix(`/api`)", "the rule has no Host matcher"),
+        ("Host(`a.example`", "missing ')' in the rule"),
+        ("Host(`a.example`) Path(`/`)", "unexpected 'Path' in the rule"),
+        ("Host('a.example')", "invalid rule syntax at \"'a.example')\""),
+        ("Host:a.example", "invalid rule syntax at ':a.example'"),
+        ("", "unexpected end of the rule"),
+        (" && ".join(["(Host(`a.example`) || Host(`b.example`))"] * 20), "the rule has more than 100 combinations"),
     ],
 )
 def test_unsupported_or_malformed_rules_are_rejected(rule: str, why: str) -> None:
@@ -182,32 +182,32 @@ def test_separate_http_and_https_routers_serve_both_schemes() -> None:
 @pytest.mark.parametrize(
     ("labels", "why"),
     [
-        ("middlewares=auth@file", "middleware auth@file is not in the labels of this service"),
-        ("service=api@internal", "service api@internal is none of these labels"),
-        ("entrypoints=lan", "entry point lan may be for few people only: known are web, websecure, http and https"),
-        ("tls.options=mutual@file", "tls.options mutual@file may ask clients for certificates"),
+        ("middlewares=auth@file", "middleware auth@file is not defined in this service's labels"),
+        ("service=api@internal", "service api@internal is not defined in these labels"),
+        ("entrypoints=lan", "entry point lan may be private: use web, websecure, http or https"),
+        ("tls.options=mutual@file", "tls.options mutual@file is not supported and may require client certificates"),
         (
             "middlewares=f\nmiddlewares.f.forwardauth.address=http://auth",
-            "traefik.http.middlewares.f.forwardauth: x-shoal.web has `login` for that",
+            "traefik.http.middlewares.f.forwardauth: not supported: use `forward_auth` in x-shoal.web instead",
         ),
-        ("middlewares=p\nmiddlewares.p.plugin.crowdsec.key=x", "traefik.http.middlewares.p.plugin: it is not understood"),
+        ("middlewares=p\nmiddlewares.p.plugin.crowdsec.key=x", "traefik.http.middlewares.p.plugin: not supported"),
         (
             "middlewares=p\nmiddlewares.p.stripprefix.prefixes=/api",
-            "traefik.http.middlewares.p.stripprefix: /api is not the path of a.example",
+            "traefik.http.middlewares.p.stripprefix: prefixes /api do not match the path of a.example",
         ),
         (
             "middlewares=p\nmiddlewares.p.basicauth.usersfile=/users",
-            "traefik.http.middlewares.p.basicauth: its users have to be in basicauth.users",
+            "traefik.http.middlewares.p.basicauth: users must be listed in basicauth.users",
         ),
-        ("service=b\nservices.c.loadbalancer.server.port=1", "service b is none of these labels"),
-        ("middlewares=loop\nmiddlewares.loop.chain.middlewares=loop", "middleware loop is not in the labels of this service"),
+        ("service=b\nservices.c.loadbalancer.server.port=1", "service b is not defined in these labels"),
+        ("middlewares=loop\nmiddlewares.loop.chain.middlewares=loop", "middleware loop is not defined in this service's labels"),
     ],
 )  # fmt: skip
 def test_router_is_dropped_if_translation_could_widen_access(labels: str, why: str) -> None:
     """A router with an unsupported part yields no route. Other routers are unaffected."""
     made = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.b.rule=Host(`b.example`)\nrouters.a.{labels}")
     assert [address.host for address in made.routes] == ["b.example"]
-    assert made.notes == (f"traefik.http.routers.a gives no web address: {why}",)
+    assert made.notes == (f"traefik.http.routers.a is skipped: {why}",)
 
 
 def test_routers_with_conflicting_access_rules_yield_no_route() -> None:
@@ -217,7 +217,7 @@ def test_routers_with_conflicting_access_rules_yield_no_route() -> None:
         routers.b.middlewares=m
         middlewares.m.basicauth.users=ann:x
     """)
-    assert made == TraefikRoutes(notes=("a.example is no web address: its routers let different people in",))
+    assert made == TraefikRoutes(notes=("a.example is not routed because its routers have different access rules",))
 
 
 def test_unsupported_optional_labels_warn_but_keep_the_route() -> None:
@@ -234,7 +234,7 @@ def test_unsupported_optional_labels_warn_but_keep_the_route() -> None:
         traefik.frontend.rule=Host:a.example
     """)
     assert [address.host for address in made.routes] == ["a.example"]
-    assert made.notes == tuple(f"label {label} is not understood" for label in (
+    assert made.notes == tuple(f"label {label} is not supported" for label in (
         "traefik.frontend.rule",
         "traefik.tcp.routers.db.rule",
         "traefik.http.middlewares.cors.headers.accesscontrolalloworiginlist",

@@ -114,7 +114,7 @@ async def test_login_url_authenticates_a_browser(page: Page) -> None:
 async def test_ticket_reuse_is_rejected_and_revokes_the_first_session(page: Page) -> None:
     await page.enter()
     async with ClientSession() as other:
-        with pytest.raises(AssertionError, match="good once"):
+        with pytest.raises(AssertionError, match="has expired or was already used"):
             await Page(str(page.address), other).enter()
     assert (await read_error(page.ask("/services")))[0] == 401
 

@@ -57,5 +57,5 @@ def test_slow_daemon_is_not_treated_as_exited(clock: list[float]) -> None:
 
 
 def test_daemon_exit_is_reported_with_log_tail(clock: list[float]) -> None:
-    with pytest.raises(LabError, match="shoald has ended on one; the end of its log:\nthe end"):
+    with pytest.raises(LabError, match="shoald exited on one; last log lines:\nthe end"):
         SlowHost(clock, [True, False]).wait()

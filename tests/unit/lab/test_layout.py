@@ -18,7 +18,7 @@ def test_hosts() -> None:
     ]
     most = Blueprint(managers=80, workers=80).hosts()
     assert len({host.ip for host in most}) == len({host.mac for host in most}) == 160
-    with pytest.raises(LabError, match="not 81"):
+    with pytest.raises(LabError, match="invalid number of managers 81"):
         Blueprint(managers=81).hosts()
 
 
@@ -26,13 +26,13 @@ def test_each_lab_directory_has_its_own_cgroup() -> None:
     one, two = Folder.named("a", Path("/x")), Folder.named("a", Path("/y"))
     assert one.group != two.group
     for name in ("", "../a", "A", "a" * 40):
-        with pytest.raises(LabError, match="a lab's name"):
+        with pytest.raises(LabError, match="invalid lab name"):
             Folder.named(name)
 
 
 def test_blueprint_is_saved_and_loaded(tmp_path: Path) -> None:
     folder = Folder.named("a", tmp_path)
-    with pytest.raises(LabError, match="there is no lab in"):
+    with pytest.raises(LabError, match="no lab found in"):
         folder.load()
     folder.path.mkdir()
     folder.save(Blueprint(managers=1, flags=["--log-level", "debug"]))

@@ -12,7 +12,7 @@ AB, BA = Link("manager1", "worker1"), Link("worker1", "manager1")
 def test_host_groups_are_expanded() -> None:
     assert expand_group(HOSTS, "all") == ["manager1", "manager2", "worker1", "worker2"]
     assert expand_group(HOSTS, "worker2,managers,manager1") == ["worker2", "manager1", "manager2"]
-    with pytest.raises(LabError, match="no host 'x' in this lab"):
+    with pytest.raises(LabError, match="unknown host 'x': this lab has"):
         expand_group(HOSTS, "manager1,x")
 
 
@@ -23,9 +23,9 @@ def test_links_between_groups() -> None:
         Link(f"manager{m}", f"worker{w}") for m in (1, 2) for w in (1, 2)
     ]
     assert links_between(HOSTS, "managers", "managers") == [Link("manager1", "manager2"), Link("manager2", "manager1")]
-    with pytest.raises(LabError, match="no link"):
+    with pytest.raises(LabError, match="no links between"):
         links_between(HOSTS, "worker1", "worker1")
-    with pytest.raises(LabError, match="no link"):
+    with pytest.raises(LabError, match="no links between"):
         links_between(HOSTS, "all")
 
 
@@ -77,7 +77,7 @@ def test_shaping_deletes_and_recreates_qdiscs() -> None:
 def test_parse_rate() -> None:
     assert [parse_rate(text) for text in ("500kbit", "1.5mbit", "1gbit", "64000")] == [500_000, 1_500_000, 10**9, 64000]
     for text in ("fast", "", "0", "-1mbit", "10mb"):
-        with pytest.raises(LabError, match="a rate looks like"):
+        with pytest.raises(LabError, match="invalid rate"):
             parse_rate(text)
 
 
@@ -101,5 +101,5 @@ def test_delayed_links_are_redirected_unless_cut() -> None:
 def test_parse_delay() -> None:
     assert [parse_delay(text) for text in ("30ms", "1.5s", "20", "0")] == [30.0, 1500.0, 20.0, 0.0]
     for text in ("", "long", "-1ms", "2h", "100s"):
-        with pytest.raises(LabError, match="a delay looks like"):
+        with pytest.raises(LabError, match="invalid delay"):
             parse_delay(text)

@@ -164,7 +164,7 @@ async def test_a_certificate_that_cannot_be_read_is_left_out(tmp_path: Path, tex
 
 async def test_autoscaling_and_rebalancing_are_exported() -> None:
     spec = ServiceSpec(name="web", autoscale=Autoscale(min=2, max=9, cpu=70))
-    service = Service(id="s1", spec=spec, scaling=ScalingStatus(error="w1: does not say what its tasks use"))
+    service = Service(id="s1", spec=spec, scaling=ScalingStatus(error="w1: no task metrics received"))
     cluster = Cluster(id="c1", rebalancing_since=datetime(2026, 1, 1, tzinfo=UTC))
     assert {*(await manager_metrics(service, cluster)).splitlines()} >= {
         'shoal_service_tasks_min{service="web"} 2.0',

@@ -16,7 +16,7 @@ PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
 
 
 class FakeMachine:
-    """A fake host with systemd and low kernel limits. The stub commands in `programs` log their invocations."""
+    """A fake host with systemd and low kernel limits. The stub commands in `bin_dir` log their invocations."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.programs = folder / "bin"
@@ -55,7 +55,7 @@ def test_setup_without_yes_only_prints_the_plan(machine: FakeMachine, capsys: py
     machine.has("apt-get")
     assert command.main([]) == 0
     said = capsys.readouterr().out
-    assert "  git               builds from git repositories, and stacks that follow one\n" in said
+    assert "  git               builds and deployments from git repositories\n" in said
     assert "  apt-get install --yes --no-install-recommends conmon crun git\n" in said
     assert f"  write {machine.unit}\n" in said
     assert machine.calls == []
@@ -121,7 +121,7 @@ def test_setup_continues_when_sysctls_are_read_only(
 
     monkeypatch.setattr(Path, "write_text", write_unless_sysctl)
     assert command.main(["--yes"]) == 0
-    assert "=8192\n  not possible here: Read-only file system\n" in capsys.readouterr().out
+    assert "=8192\n  skipped: Read-only file system\n" in capsys.readouterr().out
     assert machine.calls[-1] == "systemctl restart shoald.service"
 
 
@@ -173,7 +173,7 @@ def test_failed_step_aborts_setup_with_an_error_message(
 
 def test_unknown_package_manager_is_reported(machine: FakeMachine, capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main([]) == 1
-    assert "lacks conmon, crun, git, and has neither apt-get nor dnf" in capsys.readouterr().err
+    assert "missing dependencies conmon, crun, git, and neither apt-get nor dnf is available" in capsys.readouterr().err
 
 
 def test_daemon_reports_all_missing_dependencies_together(
@@ -188,9 +188,9 @@ def test_daemon_reports_all_missing_dependencies_together(
     with pytest.raises(InvalidArgument) as caught:
         requirements.check_requirements(Settings())
     assert caught.value.message == (
-        "this machine lacks conmon, crun, libnone.so.9: run `apt-get install --yes --no-install-recommends conmon crun libnone9`"
+        "missing required dependencies conmon, crun, libnone.so.9: run `apt-get install --yes --no-install-recommends conmon crun libnone9`"
     )
-    with pytest.raises(InvalidArgument, match="lacks conmon, libnone"):
+    with pytest.raises(InvalidArgument, match="missing required dependencies conmon, libnone"):
         requirements.check_requirements(Settings(runtime="ps"))
 
 

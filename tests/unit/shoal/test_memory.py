@@ -10,18 +10,18 @@ import asyncio
 from pathlib import Path
 from shoal import memory
 
-def own():
+def anonymous_rss():
     return int(Path("/proc/self/status").read_text().partition("RssAnon:")[2].split()[0])
 
 async def main():
     pieces = [bytes(50_000) for _ in range(1000)]
-    kept, pieces[:] = pieces[::100], []  # what stays lies between what goes
-    before = own()
+    kept, pieces[:] = pieces[::100], []  # keep scattered blocks to fragment the heap
+    before = anonymous_rss()
     memory._TRIM_INTERVAL = 0.0
-    giving = asyncio.create_task(memory.trim_heap_periodically())
-    while before - own() < 30_000:  # KiB
+    trimmer = asyncio.create_task(memory.trim_heap_periodically())
+    while before - anonymous_rss() < 30_000:  # KiB
         await asyncio.sleep(0.001)
-    giving.cancel()
+    trimmer.cancel()
     assert len(kept) == 10
 
 memory.limit_malloc_arenas()

@@ -44,7 +44,7 @@ def test_etcd_store_url_lists_its_members() -> None:
 
 @pytest.mark.parametrize("store", ["etcd://root:geheim@a:1", "etcd://a:1,root:geheim@b:1", "etcd://root:ge@heim@a"])
 def test_etcd_url_with_credentials_is_rejected_without_echoing_them(store: str) -> None:
-    with pytest.raises(InvalidArgument, match="must have no account") as refused:
+    with pytest.raises(InvalidArgument, match="must not contain credentials") as refused:
         etcd_urls(store)
     assert "heim" not in refused.value.message
 
@@ -68,26 +68,29 @@ def test_different_roots_get_distinct_bridge_table_and_cgroup_names() -> None:
     ("argv", "sentence"),
     [
         (["--log-level", "loud"], "invalid log-level 'loud'"),
-        (["--web-log", "web.log"], "invalid web-log 'web.log': it is the full path of a file"),
+        (["--web-log", "web.log"], "invalid web-log 'web.log': must be an absolute path to a file"),
         (
             ["--group", "nobodys-own"],
-            "group 'nobodys-own' does not exist on this machine: create it with `groupadd nobodys-own`",
+            "group 'nobodys-own' does not exist: create it with `groupadd nobodys-own`",
         ),
-        (["--root", "/"], "root is a folder of Shoal's own, not /"),
-        (["--store", "postgres"], "invalid store 'postgres': use raft, or etcd://HOST:PORT"),
-        (["--store", "etcd://a"], "invalid etcd member 'a' in store 'etcd://a': it looks like HOST:2379"),
+        (["--root", "/"], "the root directory cannot be /"),
+        (["--store", "postgres"], "invalid store 'postgres': use raft or etcd://HOST:PORT"),
+        (["--store", "etcd://a"], "invalid etcd member 'a' in store 'etcd://a': expected HOST:PORT"),
         (["--store", "etcd://a:1,b:99999"], "invalid etcd member 'b:99999'"),
-        (["--store", "etcd://a:1", "--store-prefix", "x y"], "invalid store prefix 'x y': it looks like /shoal/NAME"),
+        (
+            ["--store", "etcd://a:1", "--store-prefix", "x y"],
+            "invalid store prefix 'x y': expected a path such as /shoal/NAME",
+        ),
         (["--store", "etcd://a:1", "--store-prefix", "/a:b"], "invalid store prefix '/a:b'"),
         (["--store-ca", "/ca.pem"], "store-ca '/ca.pem' is not a file"),
-        (["--store", "etcd://a:1", "--store-cert", "/c"], "give --store-cert and --store-key together"),
+        (["--store", "etcd://a:1", "--store-cert", "/c"], "--store-cert and --store-key must be used together"),
         (["--store", "etcd://a:1", "--store-ca", "/nowhere"], "store-ca '/nowhere' is not a file"),
-        (["--hosts", "tcp://0.0.0.0:2376"], "needs mutual TLS: give --tls-ca, --tls-cert, --tls-key too"),
+        (["--hosts", "tcp://0.0.0.0:2376"], "requires mutual TLS: set --tls-ca, --tls-cert, --tls-key"),
         (["--hosts", "http://x"], "invalid host 'http://x'"),
-        (["--oidc-issuer", "http://id.example", "--oidc-groups", "a=view"], "it begins with https://"),
-        (["--oidc-issuer", "https://id.example"], "say by --oidc-groups GROUP=ROLE who may do what"),
-        (["--oidc-groups", "a=view"], "give --oidc-issuer too"),
-        (["--oidc-groups", "a=root"], "invalid oidc-groups 'a=root': it looks like admins=admin"),
+        (["--oidc-issuer", "http://id.example", "--oidc-groups", "a=view"], "must start with https://"),
+        (["--oidc-issuer", "https://id.example"], "requires at least one --oidc-groups GROUP=ROLE"),
+        (["--oidc-groups", "a=view"], "require --oidc-issuer"),
+        (["--oidc-groups", "a=root"], "invalid oidc-groups 'a=root': expected GROUP=admin"),
         (["--oidc-groups", "a=deploy"], "invalid oidc-groups 'a=deploy'"),
         (["--oidc-groups", "a=view:shop"], "invalid oidc-groups 'a=view:shop'"),
         (
@@ -96,12 +99,12 @@ def test_different_roots_get_distinct_bridge_table_and_cgroup_names() -> None:
         ),
         (["--address-pools", "10.0.0.0/8"], "invalid address pool"),
         (["--address-pools", "10.0.0.0/8:4"], "invalid address pool"),
-        (["--dns", "dns.example"], "invalid name server"),
-        (["--host-gateway-ips", "gateway"], "invalid address of the host 'gateway'"),
-        (["--default-ipc-mode", "host"], "invalid default-ipc-mode 'host': known are private, shareable"),
+        (["--dns", "dns.example"], "invalid DNS server"),
+        (["--host-gateway-ips", "gateway"], "invalid host gateway IP 'gateway'"),
+        (["--default-ipc-mode", "host"], "invalid default-ipc-mode 'host': must be one of private, shareable"),
         (["--default-cgroupns-mode", "own"], "invalid default-cgroupns-mode 'own'"),
-        (["--labels", "plain"], "it looks like KEY=VALUE"),
-        (["--runtime", "no-such-runtime"], "is not on this machine"),
+        (["--labels", "plain"], "expected KEY=VALUE"),
+        (["--runtime", "no-such-runtime"], "executable 'no-such-runtime' not found"),
         (["--config", "/no/such/file"], "does not exist"),
         (["--shutdown-timeout", "soon"], "invalid setting"),
     ],
@@ -139,5 +142,5 @@ def test_config_file_may_be_utf8_with_bom_or_utf16(tmp_path: Path, encoding: str
 def test_config_file_in_another_encoding_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "shoald.toml"
     file.write_text('labels = ["owner=Zoë"]\n', encoding="cp1252")
-    with pytest.raises(InvalidArgument, match=r"line 1 is not UTF-8 \(byte 0xeb\)"):
+    with pytest.raises(InvalidArgument, match=r"line 1 is not valid UTF-8 \(byte 0xeb\)"):
         _load("--config", str(file))

@@ -66,28 +66,26 @@ def test_healthy_node_has_no_findings() -> None:
 
 def test_low_disk_space_or_inodes_are_reported() -> None:
     level, text = single_finding(checks.check_free_space(Path("/x"), fake_statvfs(99, 500)))
-    assert (level, text.partition(":")[0]) == (WARNING, "only 9.9% of the space on the disk of /x is free")
+    assert (level, text.partition(":")[0]) == (WARNING, "the file system of /x has only 9.9% free space")
     level, text = single_finding(checks.check_free_space(Path("/x"), fake_statvfs(500, 9)))
-    assert (level, text.partition(":")[0]) == (ERROR, "only 0.9% of the inodes on the disk of /x is free")
+    assert (level, text.partition(":")[0]) == (ERROR, "the file system of /x has only 0.9% free inodes")
 
 
 def test_clock_cgroup_kernel_and_resource_problems_are_reported() -> None:
     assert single_finding(checks.check_clock_state(5))[0] == WARNING
     assert (
-        "lack memory limit, pids limit:"
+        "do not support memory limit, pids limit:"
         in single_finding(checks.check_cgroup_limits(LIMITS | {"MemoryLimit": False, "PidsLimit": False}))[1]
     )
     (gone,) = checks.check_kernel_modules("6.1", ["6.2", "6.3"])
-    assert (gone.level, gone.next) == (WARNING, "restart the machine: it has another kernel")
+    assert (gone.level, gone.next) == (WARNING, "reboot into the installed kernel")
     assert single_finding(checks.check_thread_count(901, 1000)) == (
         ERROR,
-        "901 of at most 1000 threads run on this machine: new processes will fail",
+        "901 of 1000 allowed threads are in use: new processes fail at the limit",
     )
     (full,) = checks.check_conntrack_usage(901, 1000)
-    assert (full.level, full.next) == (ERROR, "`sysctl net.netfilter.nf_conntrack_max=2000`")
-    assert single_finding(checks.check_available_memory(49, 1000))[1].startswith(
-        "only 4.9% of this machine's memory is available"
-    )
+    assert (full.level, full.next) == (ERROR, "run `sysctl net.netfilter.nf_conntrack_max=2000`")
+    assert single_finding(checks.check_available_memory(49, 1000))[1].startswith("only 4.9% of memory is available")
 
 
 def test_full_neighbor_table_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -99,10 +97,10 @@ def test_full_neighbor_table_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_pa
     assert [*checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=2000, full=0))] == []
     assert [*checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=500, full=7))] == []
     (full,) = checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=1024, full=7))
-    assert (full.level, "is full with 1024 entries" in full.text) == (ERROR, True)
-    assert full.next.startswith("`shoald setup --yes` raises net.ipv4.neigh.default.gc_thresh3;")
+    assert (full.level, "is full (1024 entries)" in full.text) == (ERROR, True)
+    assert full.next.startswith("run `shoald setup --yes` to raise net.ipv4.neigh.default.gc_thresh3,")
     limit.path.write_text(f"{limit.minimum}\n")
-    assert limit.remedy().startswith(f"`sysctl {limit.name}={2 * limit.minimum}`")
+    assert limit.remedy().startswith(f"run `sysctl {limit.name}={2 * limit.minimum}`")
 
 
 async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -122,19 +120,20 @@ async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.Monk
     (few,) = checks.check_watchers(ward)
     assert (few.level, "fs.inotify.max_user_instances" in few.next) == (ERROR, True)
     with pytest.raises(
-        Unavailable, match=r"all 128 inotify instances that they may: .* raises fs\.inotify\.max_user_instances"
+        Unavailable,
+        match=r"limit of 128 inotify instances for root has been reached: .* to raise fs\.inotify\.max_user_instances",
     ):
         Inotify().start_up()
 
 
 def test_membership_error_is_reported() -> None:
-    (one,) = checks.check_membership(CheckContext(Settings(), NODE_IDENTITY, "it was removed"))
-    assert (one.level, one.text) == (ERROR, "it was removed")
+    (one,) = checks.check_membership(CheckContext(Settings(), NODE_IDENTITY, "this node was removed"))
+    assert (one.level, one.text) == (ERROR, "this node was removed")
 
 
 @pytest.mark.parametrize(
     ("age", "left", "told"),
-    [(60, 31, []), (80, 29, []), (91, 29, ["29 days"]), (9, 1, ["24 hours"]), (90, -1, ["over"])],
+    [(60, 31, []), (80, 29, []), (91, 29, ["29 days"]), (9, 1, ["24 hours"]), (90, -1, ["has expired"])],
 )
 def test_expiring_or_expired_certificate_is_reported(
     age: float, left: float, told: list[str], monkeypatch: pytest.MonkeyPatch
@@ -144,15 +143,15 @@ def test_expiring_or_expired_certificate_is_reported(
     found = [
         *checks.check_certificates(CheckContext(Settings(), NODE_IDENTITY, server_certificates={"tls-cert": server}))
     ]
-    assert [one.text.split(" in ")[-1].removeprefix("the certificate of --tls-cert is ") for one in found] == told
+    assert [one.text.split(" in ")[-1].removeprefix("the certificate of --tls-cert ") for one in found] == told
     assert [one.level for one in found] == [ERROR if left < 0 else WARNING] * len(told)
 
 
 def test_sysctl_changed_by_another_process_is_reported() -> None:
     level, text = single_finding(checks.changed_sysctl_findings(["net/ipv4/ip_forward"], repaired=False))
-    assert (level, text.partition(",")[0]) == (
+    assert (level, text) == (
         ERROR,
-        "the kernel's setting net.ipv4.ip_forward is not 1 any more",
+        "sysctl net.ipv4.ip_forward was changed: container networking requires the value 1",
     )
     (one,) = checks.changed_sysctl_findings(["net/ipv4/ip_forward"], repaired=True)
     assert (one.level, one.next) == (REPAIRED, "")
@@ -167,23 +166,24 @@ def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.Mo
         there, gone = (f"127.0.0.1:{port}" for port in (server.getsockname()[1], closed))
         own = Identity(node_id="a", advertise="127.0.0.1:1", managers=["127.0.0.1:1", there, gone])
         assert single_finding(checks.check_managers(CheckContext(Settings(), own)))[1] == (
-            f"no connection to the manager at 127.0.0.1, port {closed}: Connection refused"
+            f"cannot connect to manager 127.0.0.1 on port {closed}: Connection refused"
         )
         settings = Settings(registry_mirrors=[f"http://{there}"], registry_caches=[f"team=http://me:secret@{gone}"])
         assert single_finding(checks.check_registry(CheckContext(settings, NODE_IDENTITY))) == (
             WARNING,
-            f"no connection to the registry 127.0.0.1, port {closed}, which the settings name: Connection refused",
+            f"cannot connect to configured registry 127.0.0.1 on port {closed}: Connection refused",
         )
 
 
 def test_missing_dependency_is_an_error_only_if_required(monkeypatch: pytest.MonkeyPatch) -> None:
     wanted = [
-        requirements.Requirement("no-such-program", "does much", "a", "b", essential=vital) for vital in (True, False)
+        requirements.Requirement("no-such-program", "some purpose", "a", "b", essential=vital)
+        for vital in (True, False)
     ]
     monkeypatch.setattr(requirements, "REQUIREMENTS", wanted)
     found = [*checks.check_programs(CheckContext(Settings(), NODE_IDENTITY))]
     assert [one.level for one in found] == [ERROR, WARNING]
-    assert found[0].text == "this machine lacks no-such-program: does much"
+    assert found[0].text == "no-such-program is not installed (some purpose)"
 
 
 def test_every_check_runs_on_this_host(tmp_path: Path) -> None:
@@ -215,7 +215,7 @@ async def test_hung_check_is_reported_and_not_started_twice(monkeypatch: pytest.
         for _ in range(2):
             (one,) = await health.run_checks(False)
             assert (one.level, one.topic) == (UNKNOWN, "stuck")
-            assert one.text == "the check of stuck could not be done: it took longer than 0 seconds"
+            assert one.text == "the stuck check could not run: timed out after 0 seconds"
         assert len(begun) == 1
     finally:
         release.set()
@@ -232,13 +232,13 @@ async def test_a_check_that_fails_does_not_hide_the_others() -> None:
         yield Finding(level=WARNING, topic="quick", text="found")
 
     found = await make_checkup(broken, quick).run_checks(False)
-    assert [one.text for one in found] == ["the check of broken could not be done: no such disk", "found"]
+    assert [one.text for one in found] == ["the broken check could not run: no such disk", "found"]
 
 
 @pytest.mark.parametrize(
     ("reason", "step"),
     [
-        ("cannot connect: certificate is not yet valid (_ssl.c:992)", "the clock of one may be wrong"),
+        ("cannot connect: certificate is not yet valid (_ssl.c:992)", "one of the clocks may be wrong"),
         ("cannot connect: refused", "`shoal info`"),
     ],
 )
@@ -248,7 +248,7 @@ def test_not_yet_valid_certificate_suggests_clock_skew(reason: str, step: str) -
 
 async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
     """The manager would only report that there is no leader."""
-    out = Finding(level=ERROR, topic=MEMBERSHIP, text="this node is not in the cluster any more: it was removed")
+    out = Finding(level=ERROR, topic=MEMBERSHIP, text="this node was removed from the cluster")
     networks = SimpleNamespace(diagnose=AsyncMock(return_value=([], [])))
     health = SimpleNamespace(node_id="a", is_refused=True, run_checks=AsyncMock(return_value=[out]))
     manager = SimpleNamespace(has_local_manager=True, call_any=AsyncMock(side_effect=AssertionError))
@@ -263,5 +263,5 @@ async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
         found = (await response.json())["findings"]
     assert [one["text"] for one in found] == [
         out.text,
-        "only this node was looked at: its manager is not in the cluster",
+        "only this node was checked: its manager is not a member of the cluster",
     ]

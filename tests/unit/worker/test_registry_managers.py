@@ -22,7 +22,7 @@ from worker.membership.manager_api import ManagerApi
 
 
 class FakeRequest(msgspec.Struct):
-    text: str = "who has it?"
+    text: str = "locate blob"
 
 
 async def test_slow_managers_are_retried_with_a_longer_timeout(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -52,13 +52,13 @@ async def test_slow_managers_are_retried_with_a_longer_timeout(monkeypatch: pyte
             assert await asking == b"worker2"
             monkeypatch.setattr(registry_managers, "LEADER_WAIT_TIMEOUT", 0.0)
             identity.managers.pop()
-            with pytest.raises(Unavailable, match=f"the manager at {nobody} cannot be asked"):
+            with pytest.raises(Unavailable, match=f"the manager at {nobody} is unreachable"):
                 await RetryingManagerClient(manager, membership).call("/ask", FakeRequest())
 
 
 async def test_request_is_retried_across_a_leader_change(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_managers, "_RETRY_DELAY", 0.0)
-    answers: list[bytes | Unavailable] = [Unavailable("the leading manager changed"), Unavailable("no leader"), b"done"]
+    answers: list[bytes | Unavailable] = [Unavailable("the leader changed"), Unavailable("no leader"), b"done"]
 
     async def next_response(*_: object) -> bytes:
         answer = answers.pop(0)

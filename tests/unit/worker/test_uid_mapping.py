@@ -13,5 +13,5 @@ def test_exited_process_raises_conflict_with_its_pid() -> None:
     assert map_to_host_ids(os.getpid(), {"uid": 1, "gid": 2}) == (1, 2)
     ended = subprocess.Popen(["true"])
     ended.wait()
-    with pytest.raises(Conflict, match=f"process {ended.pid} has ended"):
+    with pytest.raises(Conflict, match=f"process {ended.pid} has exited"):
         map_to_host_ids(ended.pid, {"uid": 0, "gid": 0})

@@ -12,7 +12,7 @@ from worker.host import url_fetch as fetching
 
 
 async def fetch_text(url: str) -> str:
-    async with fetching.fetch_url(url, f"fetching {url} failed") as response:
+    async with fetching.fetch_url(url, f"failed to fetch {url}") as response:
         return await response.text()
 
 
@@ -31,11 +31,11 @@ async def test_remote_redirect_to_a_local_address_is_rejected(name: str) -> None
     async with TestServer(app) as server:
         url = str(server.make_url("/first"))
         if name != "[::ffff:127.0.0.1]":  # only an IPv6 server would accept this address
-            assert await fetch_text(url) == "own", "who names this machine means it"
+            assert await fetch_text(url) == "own", "an explicitly local URL may redirect to a local address"
         asked.clear()
         with (
             patch.object(fetching._GuardedResolver, "resolves_to_local", return_value=False),
-            pytest.raises(InvalidArgument, match="which is this machine's own"),
+            pytest.raises(InvalidArgument, match="an address of this host"),
         ):
             await fetch_text(url)
     assert asked == ["/first"]
@@ -50,7 +50,7 @@ async def test_import_url_defaults_to_http() -> None:
     async with TestServer(app) as server:
         place = f"127.0.0.1:{server.port}"
         assert b"".join([piece async for piece in _download(f"{place}/x.tar")]) == b"archive"
-        with pytest.raises(NotFound, match="the server answered 404"):
+        with pytest.raises(NotFound, match="the server responded with status 404"):
             _ = [piece async for piece in _download(f"http://{place}/no.tar")]
-    with pytest.raises(InvalidArgument, match="give an http or https address"):
+    with pytest.raises(InvalidArgument, match="specify an http or https URL"):
         _ = [piece async for piece in _download("ftp://127.0.0.1/x.tar")]

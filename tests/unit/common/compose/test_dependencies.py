@@ -60,9 +60,9 @@ def test_cyclic_and_unknown_dependencies_are_ignored_with_warning() -> None:
     found = translate_project("shop", {"services": given})
     assert found.errors == []
     assert found.notes == [
-        "Ignoring services.a.depends_on.b: a would wait for itself: a → b → a",
-        "Ignoring services.b.depends_on.a: b would wait for itself: b → a → b",
-        "Ignoring services.b.depends_on.c: there is no such service in the file",
+        "Ignoring services.a.depends_on.b: service a has a dependency cycle: a → b → a",
+        "Ignoring services.b.depends_on.a: service b has a dependency cycle: b → a → b",
+        "Ignoring services.b.depends_on.c: the service is not defined in the file",
     ]
     assert [needed["Service"] for needed in found.services["b"]["DependsOn"]] == ["d"]
     assert "DependsOn" not in found.services["a"]
@@ -82,9 +82,7 @@ def test_misspelled_dependency_is_rejected_only_in_projects(tmp_path: Path, key:
         f"services: {{a: {{image: x, {key}: [bd]}}, db: {{image: x, profiles: [p]}}}}"
     )
     path = [str(tmp_path / "compose.yaml")]
-    with pytest.raises(
-        InvalidArgument, match=rf"services.a.{key}: service 'bd' is not in this file: did you mean 'db'\?"
-    ):
+    with pytest.raises(InvalidArgument, match=rf"services.a.{key}: service 'bd' is not defined: did you mean 'db'\?"):
         apply_profiles(load_compose(path, {}, compose_mode=True), "")
     apply_profiles(load_compose(path, {}), "")
 
@@ -118,5 +116,5 @@ def test_long_dependency_cycle_is_ignored_without_listing_it() -> None:
     found = translate_project(
         "shop", {"services": {f"s{i}": {"image": "x", "depends_on": [f"s{(i + 1) % 200}"]} for i in range(200)}}
     )
-    assert found.notes[0] == "Ignoring services.s0.depends_on.s1: s0 would wait for itself"
+    assert found.notes[0] == "Ignoring services.s0.depends_on.s1: service s0 has a dependency cycle"
     assert not any("DependsOn" in service for service in found.services.values())

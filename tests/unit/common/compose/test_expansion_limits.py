@@ -20,14 +20,14 @@ def write_compose_files(folder: Path, **files: str) -> list[str]:
 def test_exponential_variable_expansion_is_rejected_with_line_number(tmp_path: Path) -> None:
     lines = ["A0=xxxxxxxxxx", *(f"A{number}={f'${{A{number - 1}}}' * 10}" for number in range(1, 10))]
     (tmp_path / ".env").write_text("\n".join(lines))
-    with pytest.raises(InvalidArgument, match=r"\.env, line 7: variables make more than 1 MiB of this text"):
+    with pytest.raises(InvalidArgument, match=r"\.env, line 7: interpolated value exceeds 1 MiB"):
         read_dotenv(str(tmp_path / ".env"), {})
 
 
 def test_total_interpolated_size_is_limited(tmp_path: Path) -> None:
     labels = "\n".join(f"      l{number}: $A" for number in range(100))
     path = write_compose_files(tmp_path, compose=f"services:\n  web:\n    labels:\n{labels}")
-    with pytest.raises(InvalidArgument, match=r"compose\.yaml, line 68: .*l64: .* more than 64 MiB of the project"):
+    with pytest.raises(InvalidArgument, match=r"compose\.yaml, line 68: .*l64: .* exceed 64 MiB in total"):
         load_compose(path, {"A": "x" * limits.MAX_EXPANSION})
 
 
@@ -35,7 +35,7 @@ def test_number_of_included_files_is_limited(tmp_path: Path) -> None:
     files = {f"f{number}": f"include: [f{number + 1}.yaml, ./f{number + 1}.yaml]" for number in range(15)}
     path = write_compose_files(tmp_path, compose="include: [f0.yaml]", f15="services: {a: {image: x}}", **files)
     with pytest.raises(
-        InvalidArgument, match=r"compose\.yaml, line 1: include\[0\]: more than 1000 files are included"
+        InvalidArgument, match=r"compose\.yaml, line 1: include\[0\]: too many includes: the limit is 1000"
     ):
         load_compose(path, {})
 
@@ -43,7 +43,7 @@ def test_number_of_included_files_is_limited(tmp_path: Path) -> None:
 def test_include_depth_is_limited(tmp_path: Path) -> None:
     files = {f"f{number}": f"include: [f{number + 1}.yaml]" for number in range(101)}
     path = write_compose_files(tmp_path, compose="include: [f0.yaml]", f101="services: {a: {image: x}}", **files)
-    with pytest.raises(InvalidArgument, match="more than 100 deep"):
+    with pytest.raises(InvalidArgument, match="nested more than 100 levels deep"):
         load_compose(path, {})
 
 
@@ -58,7 +58,7 @@ def test_number_of_values_produced_by_extends_is_limited(tmp_path: Path, monkeyp
 def test_extends_chain_length_is_limited(tmp_path: Path) -> None:
     services = (f"  s{number}: {{extends: s{number + 1}}}" for number in range(600))
     path = write_compose_files(tmp_path, compose="\n".join(["services:", *services, "  s600: {image: x}"]))
-    with pytest.raises(InvalidArgument, match="more than 500 services extend one another in a row"):
+    with pytest.raises(InvalidArgument, match="the extends chain exceeds 500 services"):
         load_compose(path, {})
 
 

@@ -70,13 +70,13 @@ def test_an_error_in_an_included_file_names_its_line(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("compose", "sentence"),
     [
-        ("services: {a: {extends: b}, b: {extends: a}}", "would extend itself"),
-        ("services: {a: {extends: c}}", "services.a.extends: service 'c' is not in this file"),
-        ("services: {a: {extends: {file: more.yaml, service: c}}}", "more.yaml has no service 'c'"),
-        ("include: [compose.yaml]\nservices: {a: {image: x}}", "would include itself"),
+        ("services: {a: {extends: b}, b: {extends: a}}", "extends itself"),
+        ("services: {a: {extends: c}}", "services.a.extends: service 'c' is not defined in this file"),
+        ("services: {a: {extends: {file: more.yaml, service: c}}}", "service 'c' is not defined in more.yaml"),
+        ("include: [compose.yaml]\nservices: {a: {image: x}}", "circular reference to"),
         (
             "include: [more.yaml]\nservices: {m: {image: y}}",
-            "services.m is in this file already, and is another one there",
+            "services.m conflicts with a different definition in the included file",
         ),
         ("include: [{env_file: x}]\nservices: {a: {image: x}}", "include[0]: path is required"),
         ("include: [none.yaml]\nservices: {a: {image: x}}", "cannot read"),

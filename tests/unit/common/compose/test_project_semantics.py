@@ -110,7 +110,7 @@ def test_link_implies_dependency(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("mode", ["service:db", "container:x"])
 def test_sharing_a_network_namespace_is_rejected(tmp_path: Path, mode: str) -> None:
-    with pytest.raises(InvalidArgument, match=f"services.a.network_mode: {mode} cannot be kept"):
+    with pytest.raises(InvalidArgument, match=f"services.a.network_mode: {mode} is not supported"):
         service_spec(tmp_path, f"network_mode: '{mode}'")
 
 
@@ -170,12 +170,12 @@ def test_compose_variables_select_or_disable_env_files(tmp_path: Path) -> None:
         for switch in ("", "1")
     ]
     assert images == ["ibeside", "i"]
-    with pytest.raises(CliError, match="COMPOSE_DISABLE_ENV_FILE: true or false"):
+    with pytest.raises(CliError, match="COMPOSE_DISABLE_ENV_FILE: must be true or false"):
         load_project(tmp_path, text, COMPOSE_DISABLE_ENV_FILE="x")
 
 
 def test_service_name_with_dot_is_rejected_with_alias_hint(tmp_path: Path) -> None:
-    with pytest.raises(InvalidArgument, match=r"^services.a.b: .* call it a-b, and give it the alias a.b"):
+    with pytest.raises(InvalidArgument, match=r"^services.a.b: .* rename it to a-b and add the alias a.b"):
         normalize_project(load_project(tmp_path, "services: {a.b: {image: x}}").compose)
 
 

@@ -48,14 +48,14 @@ def test_all_errors_are_reported_together() -> None:
 
 def test_follow_on_errors_are_suppressed() -> None:
     assert translation_errors(services={"a": {"image": ["x"]}}) == [
-        ("services.a.image", "services.a.image: a text is needed, not a list")
+        ("services.a.image", "services.a.image: must be a string, not a list")
     ]
 
 
 def test_error_shared_by_several_services_is_reported_once() -> None:
     service = {"image": "x", "volumes": ["v:/v"]}
     found = translation_errors(services={"a": service, "b": service}, volumes={"v": {"external": "maybe"}})
-    assert found == [("volumes.v.external", "volumes.v.external: true or false is needed, not 'maybe'")]
+    assert found == [("volumes.v.external", "volumes.v.external: must be true or false, not 'maybe'")]
 
 
 @pytest.mark.parametrize("name", ["a.b", "a[0]", "a"])
@@ -108,7 +108,7 @@ def test_start_first_is_rejected_if_two_tasks_would_write_one_volume(key: str) -
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, key: {"order": "start-first"}}
     service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
     (fault,) = translate_project("shop", {"services": {"db": service}, "volumes": {"data": {}}}).errors
-    assert f"services.db.deploy.{key}.order: with start-first, two tasks would write to volume shop_data" in str(fault)
+    assert f"services.db.deploy.{key}.order: start-first would let two tasks write to volume shop_data" in str(fault)
 
 
 @pytest.mark.parametrize(
@@ -125,7 +125,7 @@ def test_start_first_check_matches_the_manager_rule(mode: str, volume: dict[str,
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, "mode": mode, "update_config": {"order": "start-first"}}
     service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
     faults = translate_project("shop", {"services": {"db": service}, "volumes": {"data": volume}}).errors
-    assert ["two tasks would write" in str(fault) for fault in faults] == [True] * refused
+    assert ["would let two tasks write" in str(fault) for fault in faults] == [True] * refused
 
 
 def project_with_volume(**entry: Any) -> dict[str, Any]:
@@ -169,16 +169,16 @@ def test_volume_replication_and_backup_options_become_labels() -> None:
 @pytest.mark.parametrize(
     ("own", "entry", "words"),
     [
-        ({"copies": "many"}, {}, "volumes.data.x-shoal.copies: a number from 0 to 7 is needed, not 'many'"),
-        ({"copies": 1, "after": "5s"}, {}, "volumes.data.x-shoal.after: 5s is too short"),
+        ({"copies": "many"}, {}, "volumes.data.x-shoal.copies: must be an integer from 0 to 7, not 'many'"),
+        ({"copies": 1, "after": "5s"}, {}, "volumes.data.x-shoal.failover_after: 5s is too short"),
         (
             {"backup": {"every": "1h"}},
             {},
-            "volumes.data.x-shoal.backup: invalid backup ' every=1h': its target is missing",
+            "volumes.data.x-shoal.backup: backup ' every=1h' has no target",
         ),
-        ({"copies": 1}, {"driver_opts": {"type": "nfs"}}, "copies cannot stand beside driver_opts"),
-        ({"copies": 1}, {"external": True}, "copies cannot stand beside external: write its `name` instead"),
-        ({"copies": 1, "empty": "allowed"}, {}, "has no data to keep"),
+        ({"copies": 1}, {"driver_opts": {"type": "nfs"}}, "copies cannot be combined with driver_opts"),
+        ({"copies": 1}, {"external": True}, "copies cannot be combined with external: set `name` instead"),
+        ({"copies": 1, "empty": "allowed"}, {}, "has no data to protect"),
         ({"copy": 1}, {}, "unsupported key 'copy': did you mean 'copies'"),
     ],
 )
@@ -245,7 +245,7 @@ def test_one_by_one_option_is_translated() -> None:
         found = translate_project("shop", {"services": {"db": {"image": "x", "x-shoal": {"one_by_one": wish}}}})
         assert found.services["db"].get("OneByOne") is kept
     said = dict(translation_errors(services={"db": {"image": "x", "x-shoal": {"one_by_one": 2}}}))
-    assert "true or false is needed" in said["services.db.x-shoal.one_by_one"]
+    assert "must be true or false" in said["services.db.x-shoal.ordered_start"]
 
 
 def test_canary_options_are_translated() -> None:
@@ -271,9 +271,13 @@ def test_autoscale_key_accepts_x_prefix() -> None:
 def test_canary_errors_are_reported_at_their_keys() -> None:
     place = "services.web.deploy.update_config"
     for wish, where, reason in (
-        ({"then": "5m"}, f"{place}.then", "canary is needed"),
-        ({"canary": 1, "then": "soon"}, f"{place}.then", "write approve, or for how long no task may fail, as 5m"),
-        ({"canary": 1, "then": "0s"}, f"{place}.then", "write approve"),
+        ({"then": "5m"}, f"{place}.then", "requires canary"),
+        (
+            {"canary": 1, "then": "soon"},
+            f"{place}.then",
+            "use approve, or a duration such as 5m that canary tasks must run without failing",
+        ),
+        ({"canary": 1, "then": "0s"}, f"{place}.then", "use approve"),
         ({"canary": -1}, f"{place}.canary", "-1"),
     ):
         said = dict(translation_errors(services={"web": {"image": "x", "deploy": {"update_config": wish}}}))
@@ -307,7 +311,7 @@ def test_autoscale_options_are_translated() -> None:
         "DownAfter": 60 * 10**9,
     }
     said = dict(translation_errors(services={"web": {"image": "x", "deploy": {"autoscale": {"cpu": "much"}}}}))
-    assert "write a whole number of percent" in said["services.web.deploy.autoscale.cpu"]
+    assert "expected an integer such as 70%" in said["services.web.deploy.autoscale.cpu"]
 
 
 def test_route_errors_are_reported_at_their_keys() -> None:
@@ -321,5 +325,5 @@ def test_route_errors_are_reported_at_their_keys() -> None:
     }
     place = "services.web.x-shoal.web"
     found = dict(translation_errors(services={"web": {"image": "x", "x-shoal": own}}))
-    assert found.keys() == {f"{place}[0]", f"{place}[1]", f"{place}[2].accounts", f"{place}[3].strp"}
+    assert found.keys() == {f"{place}[0]", f"{place}[1]", f"{place}[2].basic_auth_secret", f"{place}[3].strp"}
     assert found[f"{place}[3].strp"].endswith("did you mean 'strip'?")

@@ -46,7 +46,7 @@ def test_corrupt_identity_error_names_the_file(tmp_path: Path) -> None:
     file = IdentityFile(tmp_path)
     file.load()
     file.path.write_text("{")
-    with pytest.raises(Unavailable, match=r"swarm/identity\.json cannot be read"):
+    with pytest.raises(Unavailable, match=r"cannot read the node identity from .*swarm/identity\.json"):
         file.load()
 
 

@@ -104,7 +104,7 @@ def test_tls_requires_a_certificate_with_matching_key() -> None:
     with pytest.raises(Unavailable, match="no certificate"):
         Tls(Identity(node_id="a"))
     one, other = RootIssuer().identity("a"), RootIssuer().identity("b")
-    with pytest.raises(Unavailable, match="cannot be used"):
+    with pytest.raises(Unavailable, match="failed to load this node's certificate and key"):
         Tls(replace(one, keys=other.keys))
 
 

@@ -74,7 +74,7 @@ class Api:
 async def fake_registry_login(header: str) -> str:
     """Accept all registry credentials except those with the password "wrong"."""
     if parse_header(header, dict[str, str]).get("password") == "wrong":
-        raise Unauthorized("the registry refused the user name or password")
+        raise Unauthorized("login failed: incorrect username or password")
     return ""
 
 

@@ -142,7 +142,7 @@ async def test_invalid_or_unauthorized_query_is_rejected(manager: Api) -> None:
     filters = '{"colour":["red"]}'
     assert await manager.refused("GET", AUDIT, filters=filters) == (
         400,
-        "invalid filter 'colour': known are event, name, type, user",
+        "invalid filter 'colour': supported filters are event, name, type, user",
     )
     status, message = await manager.refused("GET", AUDIT, since="yesterday")
     assert (status, "invalid time 'yesterday'" in message) == (400, True)

@@ -30,29 +30,32 @@ async def simulate_autoscale(manager: Api, id: str, tasks: int) -> None:
     assert service is not None
     scaled = replace(service, spec=with_replica_count(service.spec, tasks), scaled_at=service.version.index)
     await manager.store.commit(
-        [Put(replace(scaled, scaling=ScalingStatus(previous_replicas=2, reason="CPU at 140%, wanted 70%")))]
+        [Put(replace(scaled, scaling=ScalingStatus(previous_replicas=2, reason="CPU at 140%, target 70%")))]
     )
 
 
 @pytest.mark.parametrize(
     ("change", "sentence"),
     [
-        ({"Autoscale": {**RULE, "Max": 1}}, "from 2 to 1 tasks"),
-        ({"Autoscale": {**RULE, "Min": 0}}, "without tasks, only a url or a web address can say"),
+        ({"Autoscale": {**RULE, "Max": 1}}, "min=2, max=1: max must be at least 1"),
+        ({"Autoscale": {**RULE, "Min": 0}}, "scaling to zero requires a metric url or a web route"),
         (
             {"Autoscale": {"Min": 0}, "Web": [{"Host": "a.example.com", "Port": 443, "Tls": "passthrough"}]},
-            "bring no task back",
+            "cannot wake a service that is scaled to zero",
         ),
-        ({"Autoscale": {"Max": 3, "CPU": 5, "Metric": "jobs"}}, "needs the url that says it"),
-        ({"Autoscale": {"Max": 3, "URL": "http://queue/n"}}, "for how much of the number"),
-        ({"Autoscale": {"Max": 3, "URL": "ftp://queue/n", "PerTask": 1}}, "is no address"),
+        ({"Autoscale": {"Max": 3, "CPU": 5, "Metric": "jobs"}}, "metric and per_task require a url"),
+        ({"Autoscale": {"Max": 3, "URL": "http://queue/n"}}, "url requires a positive target value per task"),
+        ({"Autoscale": {"Max": 3, "URL": "ftp://queue/n", "PerTask": 1}}, "is not a valid url"),
         ({"Autoscale": {"Max": 3, "URL": "http://queue:x/n", "PerTask": 1}}, "Port could not be cast"),
-        ({"Autoscale": {"Max": 3, "URL": "http://queue/n", "PerTask": 1}}, "queue has to be on a network"),
+        ({"Autoscale": {"Max": 3, "URL": "http://queue/n", "PerTask": 1}}, "attach it to one that queue is on"),
         ({"Autoscale": {"Max": 3, "URL": "http://localhost/", "PerTask": 1, "Metric": "a b"}}, "invalid metric 'a b'"),
-        ({"Autoscale": {"Min": 0, "Max": 3, "URL": "http://localhost/", "PerTask": 1}}, "none answers at localhost"),
-        ({"Autoscale": {"Max": 3}}, "say what tasks should use"),
-        ({"Autoscale": {"Max": 3, "CPU": 10001}}, "10001% is more than 10000%"),
-        ({"Autoscale": {"Max": 3, "Memory": 80}}, "memory=80% of what?"),
+        (
+            {"Autoscale": {"Min": 0, "Max": 3, "URL": "http://localhost/", "PerTask": 1}},
+            "a localhost url requires at least one running task",
+        ),
+        ({"Autoscale": {"Max": 3}}, "specify a utilization target"),
+        ({"Autoscale": {"Max": 3, "CPU": 10001}}, "target 10001% exceeds the maximum of 10000%"),
+        ({"Autoscale": {"Max": 3, "Memory": 80}}, "memory=80% requires a memory reservation or limit"),
         ({"Mode": {"Global": {}}}, "only replicated services"),
     ],
 )
@@ -82,7 +85,7 @@ async def test_manual_scaling_is_rejected_and_stale_counts_are_ignored(manager: 
     status, said = await manager.refused(
         "POST", f"/services/{id}/update", make_service_spec(**autoscaled_fields(7)), version=seen
     )
-    assert (status, "follows the load, from 2 to 10" in said) == (409, True)
+    assert (status, "is autoscaled between 2 and 10 tasks" in said) == (409, True)
     await manager.post(f"/services/{id}/update", {}, version=seen, rollback="previous")
     assert await replica_count(manager, id) == 4
 
@@ -102,5 +105,5 @@ async def test_autoscaling_is_rejected_while_a_manager_lacks_support(manager: Ap
     status, said = await manager.refused("POST", "/services/create", make_service_spec(**autoscaled_fields()))
     assert (status, said) == (
         409,
-        "manager old is of an earlier release, which knows no services that follow the load: upgrade it first",
+        "manager old runs an older release that does not support autoscaling: upgrade it first",
     )

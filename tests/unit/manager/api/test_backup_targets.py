@@ -23,12 +23,12 @@ async def test_target_credentials_are_encrypted_and_never_returned(manager: Api)
     assert "hush" not in str(stored)
     assert await manager.refused("POST", TARGETS_PATH, OFFSITE) == (
         409,
-        "a target named offsite is there already: remove it first, or choose another name",
+        "backup target offsite already exists: remove it first or choose another name",
     )
     home = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=BackupSchedule(to="offsite")))
     await manager.store.commit([Put(home)])
     status, said = await manager.refused("DELETE", f"{TARGETS_PATH}/offsite", None)
-    assert (status, "by a plan (data)" in said) == (409, True)
+    assert (status, "is in use by volumes (data)" in said) == (409, True)
     found = manager.store.view().get(VolumePlacement, "h")
     assert found is not None
     await manager.store.commit([Put(replace(found, spec=VolumePlacementSpec(name="data")))])
@@ -62,7 +62,7 @@ async def test_backup_runs_on_the_node_that_has_the_volume(manager: Api) -> None
     assert await resolve_node_and_key(volume="data", node="n2", target="other") == ("n2", None)
     assert await resolve_node_and_key(volume="nowhere", target="offsite") == (None, "hush")
     status, said = await manager.refused("POST", BACKUP_SITE_PATH, {"volume": "twice", "strict": True})
-    assert (status, "choose one by --on: n2, n3" in said) == (409, True)
+    assert (status, "exists on multiple nodes (n2, n3): choose one with --on" in said) == (409, True)
     assert msgspec.json.encode(await manager.get("/shoal/v1/cluster/volumes")).count(b"hush") == 0
 
 
@@ -74,12 +74,12 @@ async def test_restore_changes_the_primary_only_if_the_old_primary_is_down(manag
     home = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data"), primary="n2")
     await manager.store.commit([Put(own), Put(lost), Put(home)])
     status, said = await manager.refused("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE})
-    assert (status, "is at home on node n2: restore it there" in said) == (409, True)
+    assert (status, "the primary of volume data is node n2: restore it on that node" in said) == (409, True)
     found = manager.store.view().get(Node, "n2")
     assert found is not None
     await manager.store.commit([Put(replace(found, status=NodeStatus(state="down")))])
     status, said = await manager.refused("POST", BACKUP_SITE_PATH, {"volume": "data", "restored": "data"})
-    assert (status, said) == (409, "node n2 is down: choose another one by --on")
+    assert (status, said) == (409, "node n2 is down: choose another node with --on")
     for _ in range(2):
         assert await manager.call("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE}) == (204, None)
         after = manager.store.view().get(VolumePlacement, "h")

@@ -17,7 +17,7 @@ async def test_rebalancing_runs_on_demand_and_can_stay_enabled(manager: Api) -> 
     assert await manager.get(PATH) == {"Always": True, "UnderWay": False}
     assert await manager.call("POST", PATH, {"Always": False}) == (204, None)
     assert await manager.get(PATH) == {"Always": False, "UnderWay": False}
-    assert "ebalanc" not in str(await manager.get("/swarm")), "Docker's clients do not know it"
+    assert "ebalanc" not in str(await manager.get("/swarm")), "rebalancing must not appear in the Docker API"
 
 
 async def test_rebalancing_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
@@ -27,5 +27,8 @@ async def test_rebalancing_is_rejected_while_a_manager_lacks_support(manager: Ap
     description = replace(node.description, hostname="old", engine=engine, features=known)
     await manager.store.commit([Put(replace(node, description=description))])
     status, said = await manager.refused("POST", PATH, {"Now": True})
-    assert (status, said) == (409, "manager old is of an earlier release, which knows no rebalancing: upgrade it first")
+    assert (status, said) == (
+        409,
+        "manager old runs an older release that does not support rebalancing: upgrade it first",
+    )
     assert all(cluster.rebalancing_since is None for cluster in manager.store.view().all(Cluster))

@@ -87,9 +87,9 @@ async def test_init_accepts_user_provided_root(manager: Api) -> None:
         ({"NodeCertExpiry": 10**9}, "minimum certificate expiry time is: 1h0m0s"),
         ({"SigningCACert": "x", "SigningCAKey": "y"}, "invalid certificate"),
         ({"ExternalCAs": [{"Protocol": "acme", "URL": "https://x"}]}, "unknown protocol 'acme'"),
-        ({"ExternalCAs": [{"URL": "http://x"}]}, "an https:// URL is needed"),
-        ({"ExternalCAs": [{"URL": "https://x", "Options": {"a": "b"}}]}, "unknown option"),
-        ({"ExternalCAs": [{"URL": f"https://127.0.0.1:{free_port()}/"}]}, "no external CA signed"),
+        ({"ExternalCAs": [{"URL": "http://x"}]}, "the URL must start with https://"),
+        ({"ExternalCAs": [{"URL": "https://x", "Options": {"a": "b"}}]}, "unsupported options"),
+        ({"ExternalCAs": [{"URL": f"https://127.0.0.1:{free_port()}/"}]}, "failed to get a certificate for node"),
     ],
 )
 async def test_a_bad_configuration_is_refused(manager: Api, config: dict[str, Any], sentence: str) -> None:
@@ -103,7 +103,7 @@ async def test_a_bad_configuration_is_refused(manager: Api, config: dict[str, An
     ("config", "sentence"),
     [
         ({"ExternalCAs": [{"URL": "https://x"}]}, "cacert=FILE"),
-        ({"SigningCACert": make_root_ca().certificate}, "needs its key"),
+        ({"SigningCACert": make_root_ca().certificate}, "requires its key"),
     ],
 )
 async def test_init_with_incomplete_ca_config_is_rejected(manager: Api, config: dict[str, Any], sentence: str) -> None:

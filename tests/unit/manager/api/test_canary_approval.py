@@ -61,7 +61,7 @@ async def test_approval_resumes_the_paused_update(manager: Api) -> None:
     assert "shoal service approve web" in found["UpdateStatus"]["Message"]
     assert await manager.call("POST", PATH, version=str(found["Version"]["Index"])) == (204, None)
     assert (await manager.get("/services/web"))["UpdateStatus"]["State"] == "updating"
-    said = "no update of service web waits for approval"
+    said = "service web has no update awaiting approval"
     assert await manager.refused("POST", PATH) == (409, said)
 
 
@@ -71,7 +71,7 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
     view = manager.store.view()
     [service] = view.all(Service)
     [fault] = service_alerts(view, service)
-    assert (fault.key, fault.text) == ("updates web", "an update of service web waits for approval")
+    assert (fault.key, fault.text) == ("updates web", "an update of service web is awaiting approval")
     assert "shoal service approve web" in fault.next
     assert resolution_message(view, fault, ()) == ""
     shown = summarize_service(view, service)
@@ -86,7 +86,10 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
         "approval.old": "awaited",
     }
     await manager.store.commit([Put(after)])
-    assert resolution_message(manager.store.view(), fault, ()) == "the update of service web waits for nobody any more"
+    assert (
+        resolution_message(manager.store.view(), fault, ())
+        == "the update of service web is no longer awaiting approval"
+    )
     plan = await manager.post(
         f"{PATH.rpartition('/')[0]}/plan", make_service_spec(**CANARY, **template_with_image("x:3")), AGENT
     )
@@ -113,7 +116,7 @@ async def test_canary_is_rejected_while_a_manager_lacks_support(manager: Api) ->
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])
-    told = "manager old is of an earlier release, which knows no updates with a canary: upgrade it first"
+    told = "manager old runs an older release that does not support canary updates: upgrade it first"
     seen = await current_service_version(manager, "web")
     assert await manager.refused("POST", "/services/web/update", make_service_spec(**CANARY), AGENT, version=seen) == (
         409,
@@ -125,9 +128,9 @@ async def test_canary_is_rejected_while_a_manager_lacks_support(manager: Api) ->
 @pytest.mark.parametrize(
     ("given", "said"),
     [
-        ({"Canary": {"Quiet": 1}}, "needs update-canary"),
+        ({"Canary": {"Quiet": 1}}, "requires update-canary"),
         ({"Canary": {"Tasks": 1, "Quiet": -1}}, "cannot be negative"),
-        ({"Canary": {"Tasks": 1}, "Mode": {"GlobalJob": {}}}, "updates of a job have no canary"),
+        ({"Canary": {"Tasks": 1}, "Mode": {"GlobalJob": {}}}, "jobs do not support canary updates"),
     ],
 )
 async def test_invalid_canary_settings_are_rejected(manager: Api, given: dict[str, Any], said: str) -> None:

@@ -77,13 +77,21 @@ def make_managers(*reachable: bool) -> list[Node]:
     [
         (make_managers(True), "", ""),
         (make_managers(True, True, True), "", ""),
-        (make_managers(True, True), WARNING, "if one of the two managers fails, nothing can be changed any more"),
+        (
+            make_managers(True, True),
+            WARNING,
+            "if either of the two managers fails, the cluster loses quorum and cannot be changed",
+        ),
         ([*make_managers(True), make_node("a"), make_node("b")], WARNING, "if the only manager fails,"),
-        (make_managers(True, True, False), ERROR, "1 of 3 managers cannot be reached (m2): if one more fails, nothing"),
+        (
+            make_managers(True, True, False),
+            ERROR,
+            "1 of 3 managers are unreachable (m2): one more failure will lose quorum",
+        ),
         (
             make_managers(True, True, True, True, False),
             WARNING,
-            "1 of 5 managers cannot be reached (m4): 1 more may fail",
+            "1 of 5 managers are unreachable (m4): the cluster can tolerate losing 1 more",
         ),
     ],
 )
@@ -108,20 +116,25 @@ async def test_missing_leader_is_an_error() -> None:
             checks.check_versions,
             make_node("b", version="2"),
             WARNING,
-            "the nodes run different versions of Shoal: 1 on a; 2 on b",
+            "nodes run different versions of Shoal: 1 on a; 2 on b",
         ),
-        (checks.check_ports, make_node("b", ports=["22/tcp"]), WARNING, "another program uses port 22/tcp on node b: "),
+        (
+            checks.check_ports,
+            make_node("b", ports=["22/tcp"]),
+            WARNING,
+            "port 22/tcp on node b is in use by another process: ",
+        ),
         (
             checks.check_services,
             Service(id="s", spec=ServiceSpec(name="web"), update_status=UpdateStatus(state="paused", message="exit 1")),
             WARNING,
-            "service web runs 0 of 1 tasks: exit 1",
+            "service web has 0 of 1 tasks running: exit 1",
         ),
         (
             checks.check_registry,
             RegistryContent(id="sha256:1", size=1, assigned_nodes=["a"]),
             WARNING,
-            "blobs of the cluster's registry that are on fewer nodes than they should be: 1",
+            "under-replicated blobs in the cluster registry: 1",
         ),
     ],
 )
@@ -148,7 +161,7 @@ async def test_cluster_check_reports_problem_with_next_step(
 )
 async def test_down_node_finding_suggests_removal_commands(lost: Node, steps: str) -> None:
     (one,) = await run_check(checks.check_nodes, make_node("a"), lost)
-    assert one.next.endswith(f"if it is lost, {steps}")
+    assert one.next.endswith(f"if it is lost, run {steps}")
 
 
 def test_membership_errors_are_listed_first() -> None:
@@ -163,7 +176,7 @@ async def test_downgraded_manager_is_reported_if_it_lacks_a_feature_in_use() -> 
     assert await run_check(checks.check_releases, make_node("a", manages="reachable"), old) == []
     (one,) = await run_check(checks.check_releases, make_node("a", manages="reachable"), old, receiver)
     assert (one.level, one.node) == (ERROR, "b")
-    assert "knows no receivers of messages (ops)" in one.text
+    assert "does not support notification receivers (ops)" in one.text
 
 
 async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api) -> None:
@@ -175,7 +188,7 @@ async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api)
     await manager.store.commit([Put(Node(id="b", description=NodeDescription(hostname="b", subnets=["10.9.0.0/16"])))])
     (one,) = checks.check_addresses(ClusterState(manager.store.view()))
     assert (one.level, one.node) == (WARNING, "b")
-    assert "network app has 10.9.0.0/24" in one.text
+    assert "overlaps subnet 10.9.0.0/24 of network app" in one.text
 
 
 @pytest.mark.parametrize(
@@ -183,8 +196,8 @@ async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api)
     [
         (1.9, -1.9, "", ""),
         (-30.0, -30.0, "", ""),
-        (3.0, -3.0, WARNING, "the clock of this node is 3 seconds ahead of the manager's"),
-        (-400.0, 400.0, ERROR, "the clock of this node is 400 seconds behind the manager's"),
+        (3.0, -3.0, WARNING, "this node's clock is 3 seconds ahead of the manager's"),
+        (-400.0, 400.0, ERROR, "this node's clock is 400 seconds behind the manager's"),
     ],
 )
 def test_clock_skew_is_reported(ahead: float, behind: float, level: str, text: str) -> None:
@@ -193,25 +206,25 @@ def test_clock_skew_is_reported(ahead: float, behind: float, level: str, text: s
 
 def test_node_report_is_converted_to_findings() -> None:
     def levels(**fields: object) -> list[tuple[str, str]]:
-        report = NetworkReport(**({"id": "x", "began": 100.0, "ended": 101.0} | fields))  # type: ignore[arg-type]
+        report = NetworkReport(**({"id": "x", "started_at": 100.0, "finished_at": 101.0} | fields))  # type: ignore[arg-type]
         return [(one.level, one.topic) for one in findings_from_report(report, 100.0, 101.0)]
 
     own = Finding(level=WARNING, topic="disk", text="full")
     wrong, right = (Difference(subject="bridge", text="is missing", repaired=done) for done in (False, True))
-    wall = Difference(subject=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not be there")
+    wall = Difference(subject=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not exist")
     assert levels() == []
     assert levels(findings=[own]) == [(WARNING, "disk")]
     assert levels(differences=[wrong, right, wall]) == [(ERROR, "network"), (REPAIRED, "network"), (ERROR, "firewall")]
     assert levels(error="it hangs") == [(UNKNOWN, "network")]
-    assert levels(began=0.0, ended=0.0) == [(UNKNOWN, "versions")]
-    assert levels(began=90.0, ended=91.0) == [(WARNING, "clock")]
+    assert levels(started_at=0.0, finished_at=0.0) == [(UNKNOWN, "versions")]
+    assert levels(started_at=90.0, finished_at=91.0) == [(WARNING, "clock")]
 
 
 async def test_node_without_session_is_reported_as_unresponsive(manager: Api) -> None:
     answer = await manager.post(CLUSTER_CHECKUP_PATH, {"Repair": True})
     assert (answer["nodes"], answer["findings"]) == ([], [])
     assert [*answer["silent"]] == [NODE]
-    assert answer["silent"][NODE]["text"] == "this node could not be asked: there is no other manager"
+    assert answer["silent"][NODE]["text"] == "failed to query this node: the cluster has no other managers"
 
 
 async def test_closed_node_port_is_reported() -> None:
@@ -221,8 +234,10 @@ async def test_closed_node_port_is_reported() -> None:
     port = free_port()
     (one,) = await check_peer_port(f"127.0.0.1:{port}")
     assert one.level == WARNING
-    assert one.text.startswith(f"the manager has no connection to port {port} of this node: ")
-    assert one.next.startswith(f"nothing listens at 127.0.0.1:{port}: "), "no port has to be opened for that"
+    assert one.text.startswith(f"the manager cannot connect to port {port} on this node: ")
+    assert one.next.startswith(f"nothing is listening on 127.0.0.1:{port}: "), (
+        "a refused connection must not suggest opening the port"
+    )
 
 
 def make_certificate(name: str, *, since: int, until: int, trouble: str = "") -> WebCertificate:
@@ -238,25 +253,23 @@ async def test_route_certificate_and_proxy_failures_are_reported() -> None:
     soon = make_certificate("b.example", since=-80, until=10, trouble="no DNS")
     late = make_certificate("c.example", since=-90, until=-1, trouble="refused")
     early = make_certificate("d.example", since=-10, until=80, trouble="no DNS")
-    never = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), error="no answer")
+    never = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), error="timed out")
     given = [away, soon, early, make_certificate("e.example", since=-80, until=10)]
-    assert await run_check(checks.check_web, *given) == [], "nobody chose an address"
+    assert await run_check(checks.check_web, *given) == [], "no service has a route"
     given.append(Service(id="s", spec=ServiceSpec(name="web", web=[WebRoute(host="a.example")])))
 
     certificates, leads = await run_check(checks.check_web, *given)
     assert (certificates.level, leads.node, leads.text) == (
         WARNING,
         "away",
-        "it does not lead to web addresses: nginx uses port 443",
+        "the proxy on this node is not serving routes: nginx uses port 443",
     )
     ends = f"{soon.not_after:%Y-%m-%d}"
-    assert (
-        certificates.text == f"web addresses get no new certificate (b.example); the first one ends on {ends}: no DNS"
-    )
+    assert certificates.text == f"cannot obtain certificates for b.example (earliest expiry {ends}): no DNS"
     for further, state in (
-        (late, f"they have none since {late.not_after:%Y-%m-%d}: refused"),
-        (never, "they have none yet: no answer"),
+        (late, f"(expired on {late.not_after:%Y-%m-%d}): refused"),
+        (never, "(not issued yet): timed out"),
     ):
         given.append(further)
         worst, _ = await run_check(checks.check_web, *given)
-        assert (worst.level, worst.text.partition("; ")[2]) == (ERROR, state)
+        assert (worst.level, worst.text.endswith(state)) == (ERROR, True), worst.text

@@ -94,8 +94,8 @@ async def test_leave_resets_cluster_state(manager: Api) -> None:
         ({"DataPathPort": 80}, "invalid data path port 80"),
         ({"Availability": "lazy"}, "invalid Availability"),
         ({"Spec": {"Name": "other"}}, "swarm spec must be named"),
-        ({"Spec": {"Raft": {"SnapshotInterval": -1}}}, "Spec.Raft.SnapshotInterval: -1 is no number from 0"),
-        ({"Spec": {"Raft": {"ElectionTick": 3}}}, "leave ElectionTick and HeartbeatTick out"),
+        ({"Spec": {"Raft": {"SnapshotInterval": -1}}}, "Spec.Raft.SnapshotInterval: -1 is out of range (0 to"),
+        ({"Spec": {"Raft": {"ElectionTick": 3}}}, "omit ElectionTick and HeartbeatTick"),
         ({"Spec": {"TaskDefaults": {"LogDriver": {"Name": "syslog"}}}}, "service create --log-driver"),
     ],
 )
@@ -122,7 +122,7 @@ async def test_autolock_is_rejected_before_swarm_init(manager: Api) -> None:
     spec, seen = {"EncryptionConfig": {"AutoLockManagers": True}}, (await manager.get("/swarm"))["Version"]["Index"]
     status, message = await manager.refused("POST", "/swarm/update", spec, version=str(seen))
     assert status == 406
-    assert "create one with `swarm init --autolock`" in message
+    assert "run `shoal swarm init --autolock`" in message
     assert await manager.get("/swarm/unlockkey") == {"UnlockKey": ""}
 
 
@@ -184,7 +184,7 @@ def test_secret_decrypts_only_with_its_own_key_and_id() -> None:
     sealed = Secret(id="a", spec=SecretSpec(name="it", data=vault.seal("a", b"x")))
     assert vault.unseal_secret(sealed).spec.data == b"x"
     for thief, secret in ((Vault(bytes(31) + b"x"), sealed), (vault, Secret(id="b", spec=sealed.spec))):
-        with pytest.raises(Unavailable, match="secret it cannot be opened"):
+        with pytest.raises(Unavailable, match="failed to decrypt secret it"):
             thief.unseal_secret(secret)
 
 
@@ -250,13 +250,13 @@ async def test_overlay_gets_subnet_on_create_and_cannot_be_removed_in_use(manage
         ({"Name": "ingress", "Driver": "overlay"}, 409, "already exists"),
         ({"Name": "x", "Driver": "bridge"}, 400, "use overlay"),
         ({"Name": "x", "Driver": "overlay", "Ingress": True}, 403, "already has an ingress network"),
-        ({"Name": "x", "Driver": "overlay", "Options": {"foo": "1"}}, 400, "unknown option 'foo'"),
+        ({"Name": "x", "Driver": "overlay", "Options": {"foo": "1"}}, 400, "unknown overlay network option 'foo'"),
         ({"Name": "x", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.0.0.0/16"}]}}, 409, "Pool overlaps"),
         ({"Name": "x", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "x"}]}}, 400, "invalid subnet 'x'"),
         (
             {"Name": "x", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24", "Gateway": "10.8.0.1"}]}},
             400,
-            "not inside",
+            "not within subnet",
         ),
         ({"Name": "x", "Driver": "overlay", "IPAM": {"Driver": "other"}}, 400, "IPAM driver 'other'"),
         ({"Name": "x", "Driver": "overlay", "EnableIPv4": False}, 400, "IPv4 or IPv6 must be enabled"),
@@ -287,7 +287,9 @@ async def test_events_describe_changes(manager: Api) -> None:
     await manager.post(f"/services/{id}/update", scaled, version=str(service.version.index))
     updated = [line for changed in (await anext(events)).changes for line in change_events(changed)]
     assert updated[0]["Actor"]["Attributes"] == {"name": "web", "replicas.new": "4"}
-    assert list(change_events(ObjectChange(service, service))) == [], "the system's own record is no news"
+    assert list(change_events(ObjectChange(service, service))) == [], (
+        "a change without a new spec must not emit an event"
+    )
     before = WebCertificate(id="c", spec=WebCertificateSpec(name="a.example"), error="no DNS")
     (renewed,) = change_events(
         ObjectChange(before, replace(before, chain="pem", not_after=datetime(2030, 1, 2, tzinfo=UTC), error=""))
@@ -322,7 +324,7 @@ async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
     status, message = await rotate()
     assert (status, message.partition(". ")[0]) == (
         409,
-        "managers that cannot take another key of the cluster: one",
+        "these managers cannot accept a new cluster key: one",
     )
     await report_known_keys("first")
     assert await rotate() == (200, "")
@@ -332,7 +334,7 @@ async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
     (cluster,) = manager.store.view().all(Cluster)
     assert cluster.next_key != begun.next_key
     await report_known_keys("first", cluster.next_key)
-    assert await rotate() == (409, "a change of the cluster's key is under way: try again when it is over")
+    assert await rotate() == (409, "a cluster key rotation is in progress: try again when it has finished")
 
 
 async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: Api) -> None:
@@ -350,7 +352,9 @@ async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: A
         return await manager.call("POST", f"/nodes/{id}/update", {"Role": "manager"}, version=version)
 
     status, said = await promote("old")
-    text = "node old is of an earlier release, which knows no receivers of messages (r0, r1, r2, r3, r4 and 2 more): "
+    text = (
+        "node old runs an older release that does not support notification receivers (r0, r1, r2, r3, r4 and 2 more): "
+    )
     assert (status, said["message"]) == (409, text + "upgrade it first, or remove them")
     assert (await promote("new"))[0] == 200
 
@@ -359,8 +363,8 @@ async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: A
     ("field", "spec", "what"),
     [
         ("schedules", ServiceSpec(name="s", schedule=Schedule(cron="@daily")), "schedules (s)"),
-        ("autoscale", ServiceSpec(name="s", autoscale=Autoscale(cpu=50)), "services that follow the load (s)"),
-        ("canary", ServiceSpec(name="s", canary=Canary(tasks=1)), "updates with a canary (s)"),
+        ("autoscale", ServiceSpec(name="s", autoscale=Autoscale(cpu=50)), "autoscaling (s)"),
+        ("canary", ServiceSpec(name="s", canary=Canary(tasks=1)), "canary updates (s)"),
         ("rebalancing", ServiceSpec(name="s"), "rebalancing (swarm update --rebalance)"),
     ],
 )
@@ -375,7 +379,7 @@ async def test_promotion_is_rejected_if_node_lacks_a_feature_in_use(
     await manager.store.commit([Put(old), Put(Service(id="s", spec=spec))])
     await manager.call("POST", "/shoal/v1/cluster/balance", {"Always": True})
     version = str((await manager.get("/nodes/old"))["Version"]["Index"])
-    said = f"node old is of an earlier release, which knows no {what}: upgrade it first, or remove them"
+    said = f"node old runs an older release that does not support {what}: upgrade it first, or remove them"
     assert await manager.refused("POST", "/nodes/old/update", {"Role": "manager"}, version=version) == (409, said)
 
 
@@ -387,8 +391,8 @@ async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api
     )
     await manager.store.commit([*map(Put, made)])
     assert await manager.post(FORGET, None) == {
-        "Forgotten": "revisions of stacks (shop) and homes of volumes (data)",
-        "Left": "receivers of messages (ops)",
+        "Forgotten": "stack revisions (shop) and volume placements (data)",
+        "Left": "notification receivers (ops)",
     }
     view = manager.store.view()
     assert (view.count(Stack), view.count(VolumePlacement), view.count(Receiver)) == (0, 0, 1)

@@ -33,7 +33,7 @@ async def test_task_reports_awaited_dependency_and_internal_fields_are_hidden(ma
     await manager.post("/services/create", dependent_spec("db"))
     await manager.settle()
     [task] = await manager.get("/tasks", filters='{"service":["shop_web"]}')
-    assert (task["DesiredState"], task["Status"]["Err"]) == ("ready", "waits for db to be healthy")
+    assert (task["DesiredState"], task["Status"]["Err"]) == ("ready", "waiting for db to be healthy")
     shown = await manager.get("/services/shop_web")
     assert shown["Spec"]["DependsOn"] == [{"Service": "db", "Condition": "healthy"}]
     assert not {"Cleared", "Followed"} & shown.keys()
@@ -47,7 +47,7 @@ async def test_update_status_reports_awaited_dependency(manager: Api) -> None:
     await manager.post("/services/shop_web/update", changed, headers={"User-Agent": "shoal"}, version=seen)
     await manager.settle()
     status = (await manager.get("/services/shop_web"))["UpdateStatus"]
-    assert (status["State"], status["Message"]) == ("updating", "waits for db, which does not exist: create it")
+    assert (status["State"], status["Message"]) == ("updating", "waiting for db, which does not exist: create it")
 
 
 async def test_docker_client_update_preserves_dependencies(manager: Api) -> None:
@@ -62,17 +62,20 @@ async def test_dependency_cycle_is_reported(manager: Api) -> None:
         await manager.post("/services/create", dependent_spec(name, needs))
     service = next(iter(manager.store.view().find(Service, "name", "shop_db")))
     assert describe_service_wait(manager.store.view(), service) == (
-        "waits for itself: it depends on shop_web, which depends on shop_api, which depends on shop_db. "
-        "Take one of them out of depends_on"
+        "dependency cycle: the service depends on shop_web, which depends on shop_api, which depends on shop_db; "
+        "remove one of these from depends_on"
     )
 
 
 @pytest.mark.parametrize(
     ("needs", "sentence"),
     [
-        ([{"Service": "db", "Condition": "ready"}], "invalid condition 'ready' of db: use started, healthy, completed"),
-        ([{"Service": "db"}, {"Service": "db"}], "DependsOn names db 2 times"),
-        ([{}], "DependsOn needs the names of services"),
+        (
+            [{"Service": "db", "Condition": "ready"}],
+            "invalid condition 'ready' for dependency db: use started, healthy, completed",
+        ),
+        ([{"Service": "db"}, {"Service": "db"}], "DependsOn lists db 2 times"),
+        ([{}], "DependsOn entries require a service name"),
     ],
 )
 async def test_invalid_dependencies_are_rejected(manager: Api, needs: list[Json], sentence: str) -> None:
@@ -94,9 +97,11 @@ async def test_wait_reason_is_bounded_for_long_dependency_chains(manager: Api) -
     await manager.store.commit([Put(service) for service in services])
     view = manager.store.view()
     told = {service.id: describe_service_wait(view, service) for service in services}
-    assert told["s2"] == "waits for s1 to start: waits for s0 to start: waits for x, which does not exist: create it"
-    assert told["s599"] == "waits for s598 to start"
+    assert (
+        told["s2"] == "waiting for s1 to start: waiting for s0 to start: waiting for x, which does not exist: create it"
+    )
+    assert told["s599"] == "waiting for s598 to start"
     assert told["a"] == (
-        "waits for b to start: waits for itself: it depends on shop_c, which depends on shop_b. "
-        "Take one of them out of depends_on"
+        "waiting for b to start: dependency cycle: the service depends on shop_c, which depends on shop_b; remove "
+        "one of these from depends_on"
     )

@@ -41,10 +41,22 @@ def stack_service_spec(
 @pytest.mark.parametrize(
     ("container", "sentence"),
     [
-        ({"Mounts": [{"Type": "bind", "Source": "/etc", "Target": "/x"}]}, "may not mount /etc of the node"),
-        ({"Mounts": [{"Type": "volume", "Source": "blog_data", "Target": "/x"}]}, "may not use volume blog_data"),
-        ({"Mounts": [{"Type": "volume", "Source": "shop_eu_data", "Target": "/x"}]}, "may not use volume shop_eu_data"),
-        ({"Mounts": [{"Type": "volume", "Source": "shop_{{.Task.Slot}}", "Target": "/x"}]}, "may not use volume"),
+        (
+            {"Mounts": [{"Type": "bind", "Source": "/etc", "Target": "/x"}]},
+            "is not allowed to mount /etc from the host",
+        ),
+        (
+            {"Mounts": [{"Type": "volume", "Source": "blog_data", "Target": "/x"}]},
+            "is not allowed to use volume blog_data",
+        ),
+        (
+            {"Mounts": [{"Type": "volume", "Source": "shop_eu_data", "Target": "/x"}]},
+            "is not allowed to use volume shop_eu_data",
+        ),
+        (
+            {"Mounts": [{"Type": "volume", "Source": "shop_{{.Task.Slot}}", "Target": "/x"}]},
+            "is not allowed to use volume",
+        ),
         (
             {
                 "Mounts": [
@@ -56,20 +68,20 @@ def stack_service_spec(
                     }
                 ]
             },
-            "can name a folder or a disk of the node",
+            "can expose host directories and devices",
         ),
-        ({"Privileged": True}, "may not have privileged"),
-        ({"CapabilityAdd": ["NET_RAW", "SYS_ADMIN"]}, "may not have the capabilities CAP_SYS_ADMIN"),
-        ({"CapabilityAdd": ["all"]}, "may not have the capabilities CAP_ALL"),
-        ({"Devices": [{"PathOnHost": "/dev/sda"}]}, "may not have devices"),
-        ({"PidMode": "host"}, "may not have pid mode host"),
-        ({"IpcMode": "host"}, "may not have ipc mode host"),
-        ({"UsernsMode": "host"}, "may not have userns mode host"),
-        ({"SecurityOpt": ["seccomp=unconfined"]}, "may not have the security options"),
-        ({"Privileges": {"Seccomp": {"Mode": "unconfined"}}}, "may not change the seccomp profile"),
-        ({"PostStart": [{"Command": ["id"], "Privileged": True}]}, "may not have privileged hooks"),
-        ({"Annotations": {"run.oci.seccomp_bpf_data": "x"}}, "may not have annotations"),
-        ({"Image": "localhost:5000/blog/web"}, "which is stack blog's"),
+        ({"Privileged": True}, "is not allowed to set privileged"),
+        ({"CapabilityAdd": ["NET_RAW", "SYS_ADMIN"]}, "is not allowed to add the capabilities CAP_SYS_ADMIN"),
+        ({"CapabilityAdd": ["all"]}, "is not allowed to add the capabilities CAP_ALL"),
+        ({"Devices": [{"PathOnHost": "/dev/sda"}]}, "is not allowed to set devices"),
+        ({"PidMode": "host"}, "is not allowed to set pid mode host"),
+        ({"IpcMode": "host"}, "is not allowed to set ipc mode host"),
+        ({"UsernsMode": "host"}, "is not allowed to set userns mode host"),
+        ({"SecurityOpt": ["seccomp=unconfined"]}, "is not allowed to set the security options"),
+        ({"Privileges": {"Seccomp": {"Mode": "unconfined"}}}, "is not allowed to change seccomp"),
+        ({"PostStart": [{"Command": ["id"], "Privileged": True}]}, "is not allowed to run privileged hooks"),
+        ({"Annotations": {"run.oci.seccomp_bpf_data": "x"}}, "is not allowed to set annotations"),
+        ({"Image": "localhost:5000/blog/web"}, "which belongs to stack blog"),
     ],
 )
 async def test_service_cannot_access_the_host_or_other_stacks(
@@ -80,7 +92,7 @@ async def test_service_cannot_access_the_host_or_other_stacks(
     status, message = await manager.refused("POST", "/services/create", stack_service_spec(**container), alice)
     assert status == 403
     assert sentence in message
-    assert message.endswith("user alice has the role deploy for shop")
+    assert message.endswith("user alice has the deploy role for shop")
     made = await manager.post("/services/create", stack_service_spec(), alice)
     found = await manager.get(f"/services/{made['ID']}")
     update = {"version": str(found["Version"]["Index"])}
@@ -199,7 +211,7 @@ async def test_other_stacks_cannot_be_planned_or_changed(manager: Api, alice: di
     assert (await manager.call("POST", f"{STACKS}/shop", plain, alice))[0] == 200
     for query in ({}, {"dry-run": "1"}):
         status, message = await manager.refused("POST", f"{STACKS}/blog", plain, alice, **query)
-        assert (status, "stack blog is not yours" in message) == (403, True)
+        assert (status, "access to stack blog is denied" in message) == (403, True)
         bound = deploy_request(project(web={"volumes": [{"type": "bind", "source": "/etc", "target": "/x"}]}))
         assert (await manager.refused("POST", f"{STACKS}/shop", bound, alice, **query))[0] == 403
     for method, path in (("POST", "blog/rollback"), ("DELETE", "blog"), ("POST", "shop/follow")):
@@ -283,17 +295,15 @@ async def test_created_objects_must_have_the_stack_name_as_prefix(manager: Api, 
             ("/networks/create", {"Name": name, "Driver": "overlay", "Labels": labels}),
         ):
             status, message = await manager.refused("POST", path, request, alice)
-            said.add((status, message.partition(" is not called as a stack of yours")[1] != ""))
+            said.add((status, message.partition(" must be named STACK_NAME")[1] != ""))
         assert said == {(403, True)}
     status, message = await manager.refused(
         "POST", "/services/create", stack_service_spec(ContainerName="0123456789ab"), alice
     )
-    assert (status, "may not call its container" in message) == (403, True)
+    assert (status, "is not allowed to use the container name" in message) == (403, True)
     own = {"secrets": {"a": {"name": "taken", "file": "a"}}}
     deployment = deploy_request({**project(web={"secrets": ["a"]}), **own}) | {"Contents": {"secrets.a": "eA=="}}
-    assert (
-        "is not called as a stack of yours" in (await manager.refused("POST", f"{STACKS}/shop", deployment, alice))[1]
-    )
+    assert "must be named STACK_NAME" in (await manager.refused("POST", f"{STACKS}/shop", deployment, alice))[1]
 
 
 async def test_secret_update_does_not_leak_content_of_other_stacks(manager: Api, alice: dict[str, str]) -> None:
@@ -314,7 +324,7 @@ async def test_port_conflict_does_not_identify_service_of_another_stack(manager:
     ports = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}}
     id = (await manager.post("/services/create", stack_service_spec("blog_web", "blog") | ports))["ID"]
     _, message = await manager.refused("POST", "/services/create", stack_service_spec() | ports, alice)
-    assert "already in use by a service of another stack" in message
+    assert "already in use by a service in another stack" in message
     assert "blog" not in message
     assert id not in message
 
@@ -335,7 +345,7 @@ async def test_tasks_default_to_the_stack_network_and_aliases_are_restricted(
     assert service["Spec"]["TaskTemplate"]["Networks"][0]["Aliases"] == ["shop_other"]
     joined = {"Networks": [{"Target": "open", "Aliases": ["pay.example.com"]}]}
     assert (
-        "may not have the alias"
+        "is not allowed to use the alias"
         in (await manager.refused("POST", "/services/create", stack_service_spec("shop_b", task=joined), alice))[1]
     )
 
@@ -385,7 +395,7 @@ async def test_routes_are_limited_to_hostnames_allowed_by_admin(manager: Api, al
         stack_service_spec() | {"Labels": {STACK_LABEL: "shop", "shoal.web": "bank.example.com"}},
     ):
         status, text = await manager.refused("POST", "/services/create", given, alice)
-        assert (status, "an admin allows it by `shoal user update alice --web" in text) == (403, True)
+        assert (status, "an admin can allow it with `shoal user update alice --web" in text) == (403, True)
     for more in ({"Raw": ["server x 127.0.0.1:2375"]}, {"Login": "http://127.0.0.1:2375/"}):
         assert (await manager.refused("POST", "/services/create", spec_with_route("a.shop.localhost", **more), alice))[
             0

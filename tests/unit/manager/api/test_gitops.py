@@ -84,7 +84,7 @@ async def test_each_commit_is_deployed_once(manager: Api, leader: GitOpsHarness,
     assert leader.image == "web:1"
     before = leader.store.view().revision
     assert (await leader.look(59), await leader.look(1)) == (0, 1)
-    assert leader.store.view().revision == before, "nothing is written while nothing is new"
+    assert leader.store.view().revision == before, "an unchanged repository must cause no write"
     repository.commit, repository.image = "2" * 40, "web:2"
     await leader.look(60)
     assert leader.image == "web:2"
@@ -110,7 +110,7 @@ async def test_stale_sync_is_dropped_after_another_leader_deployed(
     await other.look()
     before = leader.store.view().revision
     await leader.follower.sync_stack(asked)
-    assert leader.store.view().revision == before, "what was asked for before another one deployed it is dropped"
+    assert leader.store.view().revision == before, "a sync that another leader has already deployed must be dropped"
     assert len((await manager.get(PATH))["Revisions"]) == 1
 
 
@@ -118,13 +118,13 @@ async def test_failures_are_reported_and_retried_with_backoff(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
     await enable_sync(manager)
-    repository.error = Unavailable("the host is away")
+    repository.error = Unavailable("the host is unreachable")
     assert await leader.look() == 1
-    assert (await manager.get(PATH))["Trouble"] == "the host is away"
+    assert (await manager.get(PATH))["Trouble"] == "the host is unreachable"
     assert [await leader.look(60) for _ in range(6)] == [0, 1, 0, 0, 0, 1]
     repository.error, repository.image = None, ""
     await leader.look(600)
-    assert "true or false is needed" in (await manager.get(PATH))["Trouble"]
+    assert "must be true or false" in (await manager.get(PATH))["Trouble"]
     assert not leader.store.view().count(Service)
     repository.image = "web:1"
     await leader.look(600)
@@ -143,7 +143,7 @@ async def test_secret_is_used_to_authenticate_to_the_repository(
     assert [wanted.key for wanted in repository.asked] == [b"hush"]
     await manager.call("DELETE", "/secrets/token")
     await leader.look(60)
-    assert "secret token is not there" in (await manager.get(PATH))["Trouble"]
+    assert "secret token does not exist" in (await manager.get(PATH))["Trouble"]
 
 
 async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
@@ -151,7 +151,7 @@ async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
 ) -> None:
     await enable_sync(manager)
     await manager.settle()
-    assert leader.store.view().count(Stack) == 1, "it waits for its repository"
+    assert leader.store.view().count(Stack) == 1, "the stack must be kept until its first sync"
     assert (await manager.call("DELETE", f"{PATH}/follow"))[0] == 204
     assert leader.store.view().count(Stack) == 0
     await enable_sync(manager)
@@ -159,20 +159,20 @@ async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
     assert (await manager.call("DELETE", f"{PATH}/follow"))[0] == 204
     assert await leader.look(60) == 0
     assert leader.image == "web:1"
-    assert await manager.refused("DELETE", f"{PATH}/follow") == (404, "stack shop follows no repository")
+    assert await manager.refused("DELETE", f"{PATH}/follow") == (404, "stack shop does not follow a repository")
 
 
 @pytest.mark.parametrize(
     ("wanted", "sentence"),
     [
-        ({"URL": "file:///srv/shop"}, "is no address of a git repository"),
-        ({"URL": "--upload-pack=x"}, "is no address of a git repository"),
-        ({"URL": "https://me:hush@git.example/shop"}, "there is an account in the address"),
-        ({"URL": "https://hush@git.example/shop"}, "there is an account in the address"),
-        ({"URL": "ssh://me:hush@git.example/shop"}, "there is an account in the address"),
+        ({"URL": "file:///srv/shop"}, "invalid git URL"),
+        ({"URL": "--upload-pack=x"}, "invalid git URL"),
+        ({"URL": "https://me:hush@git.example/shop"}, "must not contain credentials"),
+        ({"URL": "https://hush@git.example/shop"}, "must not contain credentials"),
+        ({"URL": "ssh://me:hush@git.example/shop"}, "must not contain credentials"),
         ({"Branch": "a:b"}, "invalid branch 'a:b'"),
         ({"Path": ""}, "invalid path ''"),
-        ({"Every": 5}, "once a second at most"),
+        ({"Every": 5}, "the polling interval must be at least 1s"),
     ],
 )
 async def test_invalid_sync_settings_are_rejected(manager: Api, wanted: dict[str, Any], sentence: str) -> None:
@@ -193,4 +193,4 @@ async def test_registry_credentials_are_stored_encrypted(
     assert header.encode() not in stack.credentials != b""
     await enable_sync(manager)
     await leader.look(60)
-    assert repository.asked[-1].credentials == "", "who follows anew says anew which accounts there are"
+    assert repository.asked[-1].credentials == "", "enabling sync again must replace the stored credentials"

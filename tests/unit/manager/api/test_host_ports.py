@@ -47,12 +47,14 @@ async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
         ports = {"Ports": [{"TargetPort": 80, "PublishedPort": port}]}
         spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}, "EndpointSpec": ports}
         made = await manager.post("/services/create", spec)
-        has = f"another program uses port {port}/tcp on node {NODE}"
-        assert made["Warnings"] == [f"{has}, the only one: publish another port, or end it"]
+        has = f"port {port}/tcp on node {NODE} is in use by another process"
+        assert made["Warnings"] == [
+            f"{has}, and no other node is available: publish a different port, or stop that process"
+        ]
         await manager.settle()
         seen = str((await manager.get("/services/web"))["Version"]["Index"])
         again = await manager.post("/services/web/update", spec, version=seen)
-        assert again["Warnings"] is None, "it is the service's, as far as the cluster knows"
+        assert again["Warnings"] is None, "the cluster now considers the port to belong to the service"
 
 
 @pytest.mark.parametrize(
@@ -60,14 +62,15 @@ async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
     [
         (
             "5000/tcp=",
-            "Shoal's own registry uses port 5000/tcp on node node0, the only one: "
-            "publish another port, or start the daemon with --registry localhost:5001",
-            "Shoal's own registry uses port 5000/tcp on node node0: the other nodes lead to the service",
+            "port 5000/tcp on node node0 is in use by Shoal's own registry, and no other node is available: "
+            "publish a different port, or start the daemon with --registry localhost:5001",
+            "port 5000/tcp on node node0 is in use by Shoal's own registry: the service is reachable through the other nodes",
         ),
         (
             "80/udp=x,5000/tcp=web",
-            "container web uses port 5000/tcp on node node0, the only one: publish another port, or remove it",
-            "container web uses port 5000/tcp on node node0: from now on it leads to the service there",
+            "port 5000/tcp on node node0 is in use by container web, and no other node is available: publish a "
+            "different port, or remove the container",
+            "port 5000/tcp on node node0 is in use by container web: the port now routes to the service instead",
         ),
     ],
 )
@@ -84,7 +87,7 @@ async def test_stack_port_conflict_fails_on_one_node_and_warns_on_several(
     made = await manager.post(f"{STACKS}/shop", project_with_port(5000), headers)
     assert made["Notes"] == [f"services.web.ports: {among_others}"]
     again = await manager.post(f"{STACKS}/shop", project_with_port(5000), headers)
-    assert again["Notes"] == [], "it is the service's now"
+    assert again["Notes"] == [], "the port now belongs to the service"
 
 
 async def test_port_conflict_appears_in_task_node_and_service_status(manager: Api) -> None:
@@ -95,12 +98,18 @@ async def test_port_conflict_appears_in_task_node_and_service_status(manager: Ap
     task = Task(id="t1", service_id="s1", node_id=NODE, slot=1, status=running, desired_state=TaskState.RUNNING)
     description = NodeDescription(hostname="one", taken_ports=["22/tcp", "23/tcp"])
     await manager.store.commit([Put(replace(node, description=description)), Put(service), Put(task)])
-    sentence = "another program uses port 22/tcp on node one, the only one: publish another port, or end it"
+    sentence = (
+        "port 22/tcp on node one is in use by another process, and no other node is available: publish a different "
+        "port, or stop that process"
+    )
     assert (await manager.get("/tasks/t1"))["Status"]["Err"] == sentence
     assert "port 22/tcp, 23/tcp on node one" in (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
     health = (await manager.get("/services", status="1"))[0]["Health"]
-    assert (health["State"], health["Why"]) == ("failing", sentence), "nobody reaches it"
+    assert (health["State"], health["Why"]) == ("failing", sentence), "the service is unreachable on every node"
     await add_ready_node(manager, "two")
     health = (await manager.get("/services", status="1"))[0]["Health"]
     assert health["State"] == "well"
-    assert health["Why"] == "another program uses port 22/tcp on node one: the other nodes lead to the service"
+    assert (
+        health["Why"]
+        == "port 22/tcp on node one is in use by another process: the service is reachable through the other nodes"
+    )

@@ -9,8 +9,7 @@ from common.model.node import EngineDescription
 from manager.api.cluster_checks import service_findings
 from manager.api.events import change_events
 from manager.api.summaries import summarize_service
-from manager.controllers.notifications.alert_rules import resolution_message as end_of
-from manager.controllers.notifications.alert_rules import service_alerts
+from manager.controllers.notifications.alert_rules import resolution_message, service_alerts
 from manager.store.base import ObjectChange, Put
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import JOB, create_and_settle, current_service_version, make_service_spec
@@ -64,7 +63,7 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     [finding] = service_findings(view, service)
     assert (finding.text, finding.next) == ("job web: run 1 failed: task: no disk", "`shoal service history web`")
     [fault] = service_alerts(view, service)
-    assert end_of(view, fault, ()) == ""
+    assert resolution_message(view, fault, ()) == ""
     small = summarize_service(view, service)
     assert (small.next_run > 0, small.health.state, small.health.reason) == (
         True,
@@ -78,12 +77,12 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     service = view.get(Service, id)
     assert service is not None
     assert not [*service_findings(view, service)]
-    assert end_of(view, fault, ()) == "service web is well again"
+    assert resolution_message(view, fault, ()) == "service web is healthy again"
 
 
 async def test_run_is_rejected_for_non_job_or_stopped_job(manager: Api) -> None:
     await create_and_settle(manager)
-    assert await manager.refused("POST", PATH, {}) == (400, "service web is no job: only jobs have runs")
+    assert await manager.refused("POST", PATH, {}) == (400, "service web is not a job: only jobs can be run")
     id = await create_and_settle(manager, Name="job", **JOB)
     await manager.call("POST", f"/shoal/v1/cluster/services/{id}/stop")
     told = "service job is stopped: start it first"
@@ -104,5 +103,5 @@ async def test_schedule_is_rejected_while_a_manager_lacks_support(manager: Api) 
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])
-    told = "manager old is of an earlier release, which knows no schedules: upgrade it first"
+    told = "manager old runs an older release that does not support schedules: upgrade it first"
     assert await manager.refused("POST", "/services/create", make_service_spec(**DAILY)) == (409, told)

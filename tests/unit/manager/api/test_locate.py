@@ -69,5 +69,5 @@ async def test_a_container_is_found_by_each_of_its_names() -> None:
             "e1" * 33,
         ):
             assert resolve_task_id(name) is None, name
-        with pytest.raises(InvalidArgument, match="2 tasks' containers begin with"):
+        with pytest.raises(InvalidArgument, match=r"is ambiguous \(2 task containers match\)"):
             resolve_task_id(OLD[:12])

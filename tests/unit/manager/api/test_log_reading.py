@@ -27,7 +27,7 @@ class FlakyWorker:
         self.asked.append(request)
         left = self._breaks.pop(0) if self._breaks else len(LOG)
         if left < 0:
-            raise Unavailable("no manager has a session with it")
+            raise Unavailable("the node is not connected to any manager")
         lines = [line for line in LOG if request.since is None or line[0] >= request.since]
         for line in lines[:left]:
             yield LogChunk(id="", lines=[line])
@@ -54,7 +54,7 @@ async def test_every_line_is_delivered_exactly_once(breaks: tuple[int, ...]) -> 
 
 
 async def test_initially_unreachable_node_fails_immediately() -> None:
-    with pytest.raises(Unavailable, match="no manager has a session"):
+    with pytest.raises(Unavailable, match="not connected to any manager"):
         await read_all_lines(FlakyWorker(-1))
 
 

@@ -100,6 +100,6 @@ def test_last_manager_cannot_be_demoted() -> None:
 
 def test_a_demotion_that_would_lose_the_quorum_is_refused() -> None:
     three = make_view(make_node("a"), make_node("b"), make_node("c", reachability="unreachable"))
-    with pytest.raises(Conflict, match="2 managers, of whom 1 can be reached"):
+    with pytest.raises(Conflict, match="only 1 of the remaining 2 managers are reachable"):
         check_demotion(three, make_node("b"))
     check_demotion(three, make_node("c"))

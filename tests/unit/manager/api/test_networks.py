@@ -61,7 +61,7 @@ async def test_attached_containers_and_tasks_never_share_an_address(manager: Api
     assert sorted(taken) == ["10.9.0.4/29", "10.9.0.5/29"]
     assert await attach_container(manager, "two") == ["10.9.0.6/29"]
     status, message = await manager.refused("POST", attachment_api.ATTACHMENTS_PATH, attach_request("three", "mesh"))
-    assert (status, message[:36]) == (409, "no address is free on network mesh: ")
+    assert (status, message[:40]) == (409, "no available addresses on network mesh: ")
     await detach_container(manager, "one", id)
     await detach_container(manager, "one", id)
     assert await attach_container(manager, "three") == ["10.9.0.2/29"]
@@ -73,7 +73,7 @@ async def test_pending_task_gets_address_released_by_attached_container(manager:
         await attach_container(manager, name)
     await create_service_on(manager, id, EndpointSpec={"Mode": "dnsrr"})
     [task] = manager.store.view().all(Task)
-    assert task.status.err.startswith("no address is free on network mesh")
+    assert task.status.err.startswith("no available addresses on network mesh")
     await detach_container(manager, "c", id)
     await manager.settle()
     [task] = manager.store.view().all(Task)
@@ -177,7 +177,7 @@ async def test_node_reports_ingress_exhaustion_until_an_address_is_free(manager:
     await manager.settle()  # 8 addresses: network, gateway, broadcast, VIP, node, 3 tasks
     await manager.store.commit([Put(Node(id="late"))])
     await manager.settle()
-    sentence = "no address is free on network ingress: published ports of this node lead to its own tasks only"
+    sentence = "no available addresses on network ingress: this node's published ports route only to its own tasks"
     assert sentence in (await manager.get("/nodes/late"))["Status"]["Message"]
     assert {n["ID"]: sentence in n["Status"].get("Message", "") for n in await manager.get("/nodes")} == {
         NODE: False,
@@ -203,7 +203,7 @@ async def test_node_reports_ingress_exhaustion_until_an_address_is_free(manager:
 async def test_short_mtu_option_is_accepted_and_validated_on_create(manager: Api) -> None:
     await manager.post("/networks/create", {"Name": "small", "Driver": "overlay", "Options": {"mtu": "1300"}})
     body = {"Name": "bad", "Driver": "overlay", "Options": {"mtu": "many"}}
-    sentence = "invalid value 'many' of network option 'mtu': a number from 68 to 65535 is needed"
+    sentence = "invalid value 'many' for network option 'mtu': must be an integer from 68 to 65535"
     assert await manager.refused("POST", "/networks/create", body) == (400, sentence)
 
 
@@ -221,13 +221,15 @@ async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
     await set_host_addresses(["10.0.0.0/23", "192.0.2.0/24"], "10.0.0.5")
     await manager.post("/swarm/init", {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": "10.0.0.5:2377"})
     await manager.settle()
-    assert await subnet("ingress") == "10.0.2.0/24", "nobody was on it"
+    assert await subnet("ingress") == "10.0.2.0/24", "the unused ingress network must move to a free subnet"
     await set_host_addresses(["10.0.2.128/25"], "10.0.2.129")
     told = (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
-    assert "this node's machine is in 10.0.2.128/25, and network ingress has 10.0.2.0/24" in told
+    assert "host subnet 10.0.2.128/25 overlaps subnet 10.0.2.0/24 of network ingress" in told
     await set_host_addresses(["10.0.0.0/8"], "10.0.3.5")
     await manager.post("/networks/create", {"Name": "one", "Driver": "overlay"})
-    assert await subnet("one") == "10.0.1.0/24", "where all is nearby, at least no node's own address"
+    assert await subnet("one") == "10.0.1.0/24", (
+        "if the host subnet covers the whole pool, node addresses must still be avoided"
+    )
     await manager.post("/networks/create", {"Name": "two", "Driver": "overlay"})
     assert await subnet("two") == "10.0.4.0/24"
 
@@ -267,5 +269,5 @@ async def test_duplicate_vxlan_id_is_rejected(manager: Api) -> None:
     body = {"Name": "one", "Driver": "overlay", "Options": options}
     await manager.post("/networks/create", body)
     await manager.settle()
-    sentence = "VXLAN id 77 is that of network one: choose another one, or none"
+    sentence = "VXLAN ID 77 is already in use by network one: choose another ID or omit it"
     assert await manager.refused("POST", "/networks/create", body | {"Name": "two"}) == (409, sentence)

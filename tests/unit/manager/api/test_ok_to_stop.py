@@ -32,7 +32,7 @@ NFS = replace(DATA, volume_options=VolumeOptions(driver_config=Driver(options={"
 
 
 async def findings_if_offline(away: str, *objects: StoredObject, votes: bool = True) -> list[tuple[str, str]]:
-    """Return (level, text) of each finding for taking node `away` offline, and assert that each suggests a next step."""
+    """Return (level, text) of each finding for taking the node offline, and assert that each suggests a next step."""
     async with open_store(MemoryLog()) as store:
         await store.commit([Put(one) for one in objects])
         view = store.view()
@@ -56,7 +56,7 @@ async def findings_if_offline(away: str, *objects: StoredObject, votes: bool = T
 )
 async def test_stopping_manager_is_an_error_if_quorum_would_be_lost(nodes: list[Node], left: str) -> None:
     away = "m1" if len(nodes) == 3 and left == "1 of 3" else "m0"
-    text = f"without it, {left} managers can be reached: nothing can be changed until it is back"
+    text = f"stopping this node leaves {left} managers reachable: the cluster cannot be changed until it returns"
     assert await findings_if_offline(away, *nodes) == ([(ERROR, text)] if left else [])
 
 
@@ -84,16 +84,20 @@ def make_task(at: str, state: TaskState = TaskState.RUNNING) -> Task:
         ([make_service(), make_task("b")], ""),
         ([make_service(), make_task("a"), make_task("b")], ""),
         ([make_service(), make_task("a", TaskState.COMPLETE)], ""),
-        ([make_service(), make_task("a")], "service db runs nowhere else"),
-        ([make_service(), make_task("a"), make_task("b", TaskState.STARTING)], "service db runs nowhere else"),
-        ([make_service(), make_task("a"), make_task("gone")], "service db runs nowhere else"),
-        ([make_service(NFS), make_task("a")], "service db runs nowhere else"),
-        ([make_service(DATA), make_task("a")], "service db runs nowhere else, and its data is only there: volume data"),
+        ([make_service(), make_task("a")], "service db runs only on this node"),
+        ([make_service(), make_task("a"), make_task("b", TaskState.STARTING)], "service db runs only on this node"),
+        ([make_service(), make_task("a"), make_task("gone")], "service db runs only on this node"),
+        ([make_service(NFS), make_task("a")], "service db runs only on this node"),
+        (
+            [make_service(DATA), make_task("a")],
+            "service db runs only on this node, and its data exists only here: volume data",
+        ),
         (
             [make_service(only="a"), make_task("a")],
-            "service db runs nowhere else, and no other node takes it: no suitable node (1 node without node.id==a; 1 node is down)",
+            "service db runs only on this node, and cannot be scheduled elsewhere: no suitable node (constraint "
+            "node.id==a not satisfied on 1 node; 1 node is down)",
         ),
-        ([make_service(job=True), make_task("a"), make_task("b")], "job db runs there, and would begin again"),
+        ([make_service(job=True), make_task("a"), make_task("b")], "job db is running on this node and would restart"),
     ],
 )
 async def test_warns_about_services_that_run_only_on_the_node(objects: list[StoredObject], text: str) -> None:
@@ -104,7 +108,7 @@ async def test_warns_about_services_that_run_only_on_the_node(objects: list[Stor
 async def test_warns_about_registry_blobs_held_only_by_the_node() -> None:
     alone, spread = RegistryContent(id="1", size=1, holders=["a"]), RegistryContent(id="2", size=1, holders=["a", "b"])
     ((_, text),) = await findings_if_offline("a", make_node("a"), make_node("b"), alone, spread)
-    assert text.startswith("blobs of the cluster's registry that are only there: 1.")
+    assert text.startswith("cluster registry blobs stored only on this node: 1.")
     assert await findings_if_offline("a", make_node("a"), alone) == []
 
 
@@ -125,8 +129,8 @@ def test_warns_about_standalone_containers_that_would_not_restart() -> None:
     assert summarize_report(sample | {"others": [0, 0]}) == (0, [])
     assert summarize_report(sample | {"others": [3, 0]}) == (3, [])
     assert summarize_report(sample | {"others": [3, 1]}) == (2, [f"{WARNING} 1"])
-    assert summarize_report(sample) == (0, [f"{UNKNOWN} it runs an older Shoal"])
-    assert summarize_report(Unavailable("no answer")) == (0, [f"{UNKNOWN} no answer"])
+    assert summarize_report(sample) == (0, [f"{UNKNOWN} the node runs an older version of Shoal"])
+    assert summarize_report(Unavailable("timed out")) == (0, [f"{UNKNOWN} timed out"])
 
 
 async def test_warns_if_another_member_of_ordered_service_is_unhealthy() -> None:
@@ -137,6 +141,6 @@ async def test_warns_if_another_member_of_ordered_service_is_unhealthy() -> None
     nodes = make_managers(True, True, True)
     assert await findings_if_offline("m0", *nodes, database, first, second) == []
     assert await findings_if_offline("m0", *nodes, database, first, sick) == [
-        (WARNING, "db.1 runs there, and db.2 is not healthy: both would be missing")
+        (WARNING, "db.1 runs on this node and db.2 is unhealthy: both would be unavailable")
     ]
     assert await findings_if_offline("m1", *nodes, database, first, sick) == []

@@ -40,8 +40,8 @@ async def test_only_admin_runs_privileged_job_with_arguments(
     await manager.post("/services/create", stack_service_spec(**BIND) | JOB)
     status, message = await manager.refused("POST", RUN, {"Args": args}, alice)
     assert status == 403
-    assert "may not mount /srv of the node" in message
-    assert "only an admin can run it with other arguments" in message
+    assert "is not allowed to mount /srv from the host" in message
+    assert "only an admin can override its arguments" in message
     assert (await manager.call("POST", RUN, {"Args": args}))[0] == 201
     assert (await manager.call("POST", RUN, {}, alice))[0] == 201
 

@@ -64,7 +64,7 @@ async def test_credentials_are_sent_only_for_services_using_the_registry(manager
     other = await create_service(manager, "other", image="elsewhere.example.com/app:1")
     assert (pull_passwords(manager, other), has_credentials(manager.store.view(), other)) == ([], False)
     own = await create_service(manager, "own", headers={"X-Registry-Auth": encode_auth_header("mine")})
-    assert pull_passwords(manager, own) == ["mine", "hush"], "its own goes first"
+    assert pull_passwords(manager, own) == ["mine", "hush"], "the service's own credentials must be tried first"
     assert pull_passwords(manager, own, "elsewhere.example.com/app:1") == []
 
 
@@ -79,18 +79,18 @@ async def test_password_is_never_returned_and_can_be_replaced(manager: Api) -> N
     assert pull_passwords(manager, await create_service(manager)) == ["newer"]
     assert await manager.call("DELETE", f"{PATH}/{REGISTRY_HOST}") == (204, None)
     status, said = await manager.refused("DELETE", f"{PATH}/{REGISTRY_HOST}")
-    assert (status, f"the cluster has no account for {REGISTRY_HOST}" in said) == (404, True)
+    assert (status, f"the cluster has no credentials for {REGISTRY_HOST}" in said) == (404, True)
 
 
 @pytest.mark.parametrize(
     ("wish", "status", "sentence"),
     [
-        ({"Password": "wrong"}, 401, "the registry refused the user name or password"),
+        ({"Password": "wrong"}, 401, "name or password"),
         ({"Registry": "two words"}, 400, "invalid registry 'two words'"),
-        ({"Helper": "cloud"}, 400, "a helper tells the user name and the password"),
-        ({"Env": ["A=1"]}, 400, "variables are for a helper"),
-        ({"Username": "", "Password": "", "Helper": "../sh"}, 400, "invalid helper '../sh'"),
-        ({"Username": "", "Password": "", "Helper": "of-nobody"}, 404, "docker-credential-of-nobody is not there"),
+        ({"Helper": "cloud"}, 400, "a credential helper cannot be combined with a username or password"),
+        ({"Env": ["A=1"]}, 400, "environment variables require a credential helper"),
+        ({"Username": "", "Password": "", "Helper": "../sh"}, 400, "invalid credential helper '../sh'"),
+        ({"Username": "", "Password": "", "Helper": "of-nobody"}, 404, "docker-credential-of-nobody not found"),
     ],
 )
 async def test_invalid_credentials_are_rejected(manager: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
@@ -153,18 +153,18 @@ async def test_leader_renews_credentials_and_reports_failures(manager: Api, monk
     assert await state_after(0) == (["one"], "")
     before = manager.store.view().revision
     assert (await state_after(HELPER_REFRESH_INTERVAL), manager.store.view().revision) == ((["one"], ""), before), (
-        "nothing is written"
+        "unchanged credentials must cause no write"
     )
     cloud.password = "two"
     assert await state_after(HELPER_REFRESH_INTERVAL - 1) == (["one"], "")
     assert await state_after(1) == (["two"], "")
-    cloud.refuses = Unauthorized("the registry refused the user name or password")
+    cloud.refuses = Unauthorized("login failed: incorrect username or password")
     assert (await state_after(HELPER_REFRESH_INTERVAL))[1].endswith(
-        f"the registry refused the user name or password (node {NODE})"
+        f"login failed: incorrect username or password (node {NODE})"
     )
-    cloud.refuses = Unavailable("registry away")
-    assert "refused the user name" in (await state_after(HELPER_REFRESH_INTERVAL))[1], (
-        "a registry that is away says nothing of the account"
+    cloud.refuses = Unavailable("registry is unreachable")
+    assert "incorrect username or password" in (await state_after(HELPER_REFRESH_INTERVAL))[1], (
+        "an unreachable registry must not change the status of the credentials"
     )
     cloud.refuses = None
     assert await state_after(HELPER_REFRESH_INTERVAL) == (["two"], "")
@@ -186,12 +186,12 @@ async def test_credential_status_appears_in_plans_services_and_events(manager: A
 
     assert await credentials_in_plan() == []
     await manager.post(PATH, CREDENTIALS)
-    assert await credentials_in_plan() == [f"the cluster's for {REGISTRY_HOST}"]
+    assert await credentials_in_plan() == [f"cluster credentials for {REGISTRY_HOST}"]
     (good,) = manager.store.view().all(ClusterCredentials)
-    bad = replace(good, error="what a helper said")
+    bad = replace(good, error="helper error")
     await manager.store.commit([Put(bad)])
     app = await create_service(manager)
-    fails = f"the cluster's for {REGISTRY_HOST} (it fails: `shoal registry accounts` says why)"
+    fails = f"cluster credentials for {REGISTRY_HOST} (failing: run `shoal registry credentials` for details)"
     assert (
         await credentials_in_plan()
         == [(await manager.get(f"/services/{app.id}", explain="1"))["RegistryAccount"]]

@@ -102,7 +102,7 @@ async def test_name_is_unique_and_generated_if_omitted(manager: Api) -> None:
 async def test_ineffective_placement_preference_is_accepted_with_warning(manager: Api) -> None:
     wishes = [{"Spread": {"SpreadDescriptor": text}} for text in ("node.labels.zone", "node.id", "zone")]
     made = await manager.post("/services/create", template_overrides(Placement={"Preferences": wishes}))
-    told = "the placement preference 'zone' has no effect: use node.labels.<key> or engine.labels.<key>"
+    told = "placement preference 'zone' has no effect: use node.labels.<key> or engine.labels.<key>"
     assert made["Warnings"] == [told]
 
 
@@ -110,7 +110,7 @@ async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
     given = make_service_spec(EndpointSpec={"ExposedPorts": []}, AcceptancePolicy={})
     made = await manager.post("/services/create", given)
     names = ["EndpointSpec.ExposedPorts", "AcceptancePolicy"]
-    warnings = [f"unknown field {name!r} in the request's body: it is ignored" for name in names]
+    warnings = [f"ignoring unknown field {name!r} in the request body" for name in names]
     assert made["Warnings"] == warnings
     updated = await manager.post(
         f"/services/{made['ID']}/update", given, version=await current_service_version(manager, made["ID"])
@@ -129,16 +129,16 @@ async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
             template_overrides(Resources={"SwapBytes": 1 << 20}),
             "SwapBytes can only be set together with a memory limit",
         ),
-        ({"TaskTemplate": {"Runtime": "plugin", "ContainerSpec": {"Image": "x"}}}, "plugins are not supported"),
+        ({"TaskTemplate": {"Runtime": "plugin", "ContainerSpec": {"Image": "x"}}}, "plugin services are not supported"),
         (container_overrides(Image=""), "ContainerSpec: image reference must be provided"),
         (container_overrides(Image="Not:Valid:"), 'ContainerSpec: "Not:Valid:" is not a valid repository/tag'),
         (container_overrides(Mounts=[{"Type": "volume", "Target": "/a"}] * 2), "duplicate mount point: /a"),
-        (container_overrides(Mounts=[{"Type": "tmpfs", "Target": "a"}]), "an absolute path is needed"),
+        (container_overrides(Mounts=[{"Type": "tmpfs", "Target": "a"}]), "must be an absolute path"),
         (container_overrides(Mounts=[{"Type": "bind", "Target": "/a", "Source": "b"}]), "invalid bind mount source"),
         (container_overrides(Mounts=[{"Type": "cluster", "Target": "/a"}]), "cluster volumes (CSI) are not supported"),
         (
             container_overrides(Mounts=[{"Type": "tmpfs", "Target": "/a", "VolumeOptions": {}}]),
-            "volume options on a mount of type tmpfs",
+            "volume options cannot be used with mount type tmpfs",
         ),
         (
             container_overrides(Healthcheck={"Interval": 10}),
@@ -147,18 +147,21 @@ async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
         (container_overrides(Healthcheck={"Test": ["curl"]}), "unknown type 'curl' in HealthConfig"),
         (container_overrides(Privileges={"CredentialSpec": {"File": "x"}}), "credential specs"),
         (container_overrides(DNSConfig={"Search": ["a\nb"]}), "invalid DNS search domain"),
-        (container_overrides(PidMode="container:db"), "invalid PID mode 'container:db': a service takes private, host"),
-        (container_overrides(Devices=[{"PathOnHost": "sda"}]), "invalid device 'sda': an absolute path is needed"),
-        (container_overrides(UTSMode="container:db"), "invalid UTS mode 'container:db': a service takes host"),
+        (
+            container_overrides(PidMode="container:db"),
+            "invalid PID mode 'container:db': services support private, host",
+        ),
+        (container_overrides(Devices=[{"PathOnHost": "sda"}]), "invalid device 'sda': must be an absolute path"),
+        (container_overrides(UTSMode="container:db"), "invalid UTS mode 'container:db': services support host"),
         (
             container_overrides(CgroupnsMode="mine"),
-            "invalid cgroup namespace mode 'mine': a service takes private, host",
+            "invalid cgroup namespace mode 'mine': services support private, host",
         ),
-        (container_overrides(BlkioWeight=5), "invalid block I/O weight: it is from 10 to 1000"),
+        (container_overrides(BlkioWeight=5), "invalid block I/O weight: must be between 10 and 1000"),
         (container_overrides(CpuShares=-1), "CPU shares, periods and runtimes cannot be negative"),
         (container_overrides(ContainerName="my db"), "invalid container name 'my db'"),
         (container_overrides(PullPolicy="daily"), "invalid pull policy 'daily': use missing, always, never"),
-        (container_overrides(Links=["db:a:b"]), "invalid link 'db:a:b': write it as service:alias"),
+        (container_overrides(Links=["db:a:b"]), "invalid link 'db:a:b': expected service:alias"),
         (
             {
                 "TaskTemplate": {
@@ -166,7 +169,7 @@ async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
                     "Resources": {"Limits": {"NanoCPUs": 10**9}},
                 }
             },
-            "a limit of CPUs cannot be set together with a CPU period or quota",
+            "a CPU limit cannot be combined with a CPU period or quota",
         ),
         (container_overrides(Secrets=[{"SecretName": "s"}]), "malformed secret reference"),
         (container_overrides(Secrets=[{"SecretName": "s", "SecretID": "i"}]), "no file target provided"),
@@ -189,23 +192,26 @@ async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
         (template_overrides(Placement={"Constraints": ["planet==mars"]}), "key 'planet' is invalid"),
         (
             template_overrides(Placement={"Preferences": [{"Spread": {}}]}),
-            "invalid placement preference: it needs a Spread",
+            "invalid placement preference: Spread.SpreadDescriptor is required",
         ),
         (template_overrides(Networks=[{"Target": "nowhere"}]), "network nowhere not found"),
         (
             template_overrides(Networks=[{"Target": "host"}]) | {"EndpointSpec": {"Ports": [{"TargetPort": 80}]}},
-            "port 80 cannot be published: the service's tasks are on their node's own network",
+            "port 80 cannot be published: the service uses the host network",
         ),
         (
             template_overrides(Networks=[{"Target": "ingress"}]),
             "Service cannot be explicitly attached to the ingress network",
         ),
-        ({"Mode": {"Replicated": {"Replicas": -1}}}, "Mode.Replicated.Replicas: -1 is no number from 0"),
-        ({"Mode": {"Replicated": {}, "Global": {}}}, "one mode only"),
+        ({"Mode": {"Replicated": {"Replicas": -1}}}, "Mode.Replicated.Replicas: -1 is out of range (0 to"),
+        ({"Mode": {"Replicated": {}, "Global": {}}}, "only one mode can be set"),
         ({"Mode": {"GlobalJob": {}}, "UpdateConfig": {}}, "not allowed for services in a job mode"),
-        ({"Mode": {"Global": {}}, "OneByOne": True}, "only replicated services start one by one"),
-        ({"Schedule": {"Cron": "@daily"}}, "only jobs have a schedule: use the mode replicated-job"),
-        (JOB | {"Schedule": {"Cron": "@soon"}}, "invalid schedule '@soon': wrong number of fields; use cron's five"),
+        ({"Mode": {"Global": {}}, "OneByOne": True}, "ordered-start requires a replicated service"),
+        ({"Schedule": {"Cron": "@daily"}}, "a schedule requires mode replicated-job"),
+        (
+            JOB | {"Schedule": {"Cron": "@soon"}},
+            "invalid schedule '@soon': wrong number of fields; use a five-field cron expression",
+        ),
         (JOB | {"Schedule": {"Cron": "0 0 30 2 *"}}, "invalid schedule '0 0 30 2 *': bad day-of-month"),
         (JOB | {"Schedule": {"Timezone": "Europe/Berlin"}}, "invalid schedule ''"),
         (
@@ -225,7 +231,7 @@ async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
         ({"UpdateConfig": {"FailureAction": "explode"}}, "unrecognized update failure action explode"),
         ({"RollbackConfig": {"FailureAction": "rollback"}}, "unrecognized rollback failure action rollback"),
         ({"EndpointSpec": {"Mode": "dns"}}, "invalid endpoint mode 'dns'"),
-        ({"EndpointSpec": {"Ports": [{"TargetPort": 70000}]}}, "ports are from 1 to 65535"),
+        ({"EndpointSpec": {"Ports": [{"TargetPort": 70000}]}}, "ports must be between 1 and 65535"),
         ({"EndpointSpec": {"Ports": [{"TargetPort": 80, "Protocol": "icmp"}]}}, "invalid protocol 'icmp'"),
         ({"EndpointSpec": {"Mode": "dnsrr", "Ports": [{"TargetPort": 80}]}}, "can't be used with dnsrr mode"),
         (
@@ -246,7 +252,7 @@ async def test_job_total_completions_are_limited(manager: Api) -> None:
         return make_service_spec(Mode={"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": total}})
 
     status, message = await manager.refused("POST", "/services/create", job(10**9))
-    assert (status, "job web is to complete 1000000000 tasks, and the limit is 100000" in message) == (400, True)
+    assert (status, "job web requests 1000000000 completions, but the limit is 100000" in message) == (400, True)
     await manager.post("/services/create", job(20_000))
 
 
@@ -256,14 +262,14 @@ async def test_cluster_task_count_is_limited(manager: Api) -> None:
 
     assert await manager.refused("POST", "/services/create", make_service_spec(**replicated_mode(10**9))) == (
         400,
-        "service web asks for 1000000000 tasks in a cluster of 1 node, and the limit is 5000: "
-        "ask for less, or raise it by the daemon's setting --limits tasks-per-node=NUMBER",
+        "service web requests 1000000000 tasks in a cluster of 1 node, but the limit is 5000: reduce it, or raise "
+        "the limit with the daemon option --limits tasks-per-node=NUMBER",
     )
     id = str((await manager.post("/services/create", make_service_spec(**replicated_mode(4000))))["ID"])
     status, message = await manager.refused(
         "POST", "/services/create", make_service_spec("two", **replicated_mode(1001))
     )
-    assert (status, "beside the 4000 of other services" in message) == (400, True)
+    assert (status, "in addition to the 4000 of other services" in message) == (400, True)
     service = manager.store.view().get(Service, id)
     assert service is not None
     many = replace(service.spec, mode=ServiceMode(replicated=Replicated(replicas=6000)))
@@ -341,15 +347,15 @@ async def test_port_conflicts_between_services(manager: Api, has: Json, wants: J
     [
         ([{"PublishMode": "host"}, {}], "duplicate published ports"),
         ([{"Policy": "local", "HealthPort": 8080}], "duplicate published ports"),
-        ([{"Policy": "nearest"}], "policy is local, or none"),
-        ([{"Policy": "local", "PublishMode": "host"}], "policy=local is for mode ingress"),
-        ([{"ProxyProtocol": "v2", "PublishMode": "host"}], "proxy-protocol is for mode ingress"),
-        ([{"HostIP": "127.0.0.1"}], "an address is for mode host"),
-        ([{"HostIP": "localhost", "PublishMode": "host"}], "'localhost' is no IP address"),
-        ([{"ProxyProtocol": "v3"}], "proxy-protocol is v1 or v2"),
-        ([{"ProxyProtocol": "v1", "Protocol": "udp"}], "the PROXY protocol is for tcp, not for udp"),
-        ([{"HealthPort": 8081}], "a health port needs policy=local"),
-        ([{"HealthPort": 70000, "Policy": "local"}], "health port 70000 is not from 1 to 65535"),
+        ([{"Policy": "nearest"}], "unknown policy 'nearest': use local, or omit it"),
+        ([{"Policy": "local", "PublishMode": "host"}], "policy=local requires mode=ingress"),
+        ([{"ProxyProtocol": "v2", "PublishMode": "host"}], "proxy-protocol requires mode=ingress"),
+        ([{"HostIP": "127.0.0.1"}], "a host IP requires mode=host"),
+        ([{"HostIP": "localhost", "PublishMode": "host"}], "'localhost' is not a valid IP address"),
+        ([{"ProxyProtocol": "v3"}], "proxy-protocol must be v1 or v2"),
+        ([{"ProxyProtocol": "v1", "Protocol": "udp"}], "the PROXY protocol requires tcp, not udp"),
+        ([{"HealthPort": 8081}], "a health port requires policy=local"),
+        ([{"HealthPort": 70000, "Policy": "local"}], "health port 70000 must be between 1 and 65535"),
     ],
 )
 async def test_invalid_port_options_are_rejected(manager: Api, ports: list[Json], sentence: str) -> None:
@@ -378,7 +384,7 @@ async def test_ports_used_by_the_cluster_cannot_be_published(manager: Api) -> No
         status, message = await manager.refused(
             "POST", "/services/create", make_service_spec(EndpointSpec={"Ports": [port]})
         )
-        assert (status, f"port '{number}/{protocol}' is already in use by the cluster itself" in message) == (400, True)
+        assert (status, f"port '{number}/{protocol}' is already in use by the cluster for" in message) == (400, True)
     other = {"TargetPort": 80, "PublishedPort": 2377, "Protocol": "udp"}
     await create_and_settle(manager, EndpointSpec={"Ports": [other]})
 
@@ -398,7 +404,7 @@ async def test_wireguard_port_is_reserved_only_with_an_encrypted_network(manager
     status, message = await manager.refused(
         "POST", "/services/create", make_service_spec(EndpointSpec={"Ports": [port]})
     )
-    assert (status, "is already in use by the cluster itself" in message) == (400, True)
+    assert (status, "is already in use by the cluster for" in message) == (400, True)
 
 
 async def test_static_ip_requires_a_single_task(manager: Api) -> None:
@@ -406,10 +412,13 @@ async def test_static_ip_requires_a_single_task(manager: Api) -> None:
     await manager.post("/networks/create", {"Name": "n", "Driver": "overlay", "IPAM": pools})
     wish = {"TaskTemplate": template_overrides(Networks=[{"Target": "n", "IPv4Address": "10.99.0.9"}])["TaskTemplate"]}
     for change, sentence in (
-        ({"Mode": {"Replicated": {"Replicas": 2}}}, "only a service of one replica"),
-        ({"Mode": {"Global": {}}}, "only a service of one replica"),
+        ({"Mode": {"Replicated": {"Replicas": 2}}}, "requires a replicated service with at most one replica"),
+        ({"Mode": {"Global": {}}}, "requires a replicated service with at most one replica"),
         ({"UpdateConfig": {"Order": "start-first"}}, "use stop-first"),
-        (template_overrides(Networks=[{"Target": "n", "IPv4Address": "10.98.0.9"}]), "it is in no subnet of network n"),
+        (
+            template_overrides(Networks=[{"Target": "n", "IPv4Address": "10.98.0.9"}]),
+            "not within any subnet of network n",
+        ),
     ):
         status, message = await manager.refused("POST", "/services/create", make_service_spec() | wish | change)
         assert (status, sentence in message) == (400, True), message
@@ -430,7 +439,7 @@ async def test_start_first_is_rejected_for_writer_of_replicated_volume(manager: 
         status, message = await manager.refused(
             "POST", path, make_service_spec(**container_overrides(Mounts=[homed]), **first)
         )
-        assert (status, "two tasks would write to volume data at once" in message) == (400, True), message
+        assert (status, "two tasks would write to volume data concurrently" in message) == (400, True), message
 
 
 async def test_static_mac_address_requires_a_single_task(manager: Api) -> None:
@@ -443,10 +452,10 @@ async def test_static_mac_address_requires_a_single_task(manager: Api) -> None:
         }
 
     for change, sentence in (
-        ({"Mode": {"Replicated": {"Replicas": 2}}}, "only a service of one replica"),
+        ({"Mode": {"Replicated": {"Replicas": 2}}}, "requires a replicated service with at most one replica"),
         ({"UpdateConfig": {"Order": "start-first"}}, "use stop-first"),
-        (template_with_mac("02:42:0a:63:00:05"), "on network n it belongs to 10.99.0.5"),
-        (template_with_mac("03:00:00:00:00:01"), "it is no single interface's"),
+        (template_with_mac("02:42:0a:63:00:05"), "is reserved for 10.99.0.5 on network n"),
+        (template_with_mac("03:00:00:00:00:01"), "must be a nonzero unicast address"),
         (template_with_mac("host"), "invalid MAC address 'host'"),
     ):
         status, message = await manager.refused(
@@ -476,7 +485,7 @@ async def test_equivalent_empty_values_do_not_change_the_spec_version(manager: A
 
 
 async def test_docker_client_update_preserves_extension_fields(manager: Api) -> None:
-    pin = {"Pinned": {"NodeID": "n", "Reason": "./data is a folder of node laptop"}}
+    pin = {"Pinned": {"NodeID": "n", "Reason": "./data is a directory on node laptop"}}
     given = container_overrides(Privileged=True, ShmSize=1 << 20)
     given["TaskTemplate"]["Placement"] = pin
     id = await create_and_settle(manager, **given)
@@ -511,7 +520,9 @@ async def test_health_ports_are_allocated_and_survive_docker_client_updates(mana
     first = await health_ports()
     assert (first[0] in range(30000, 32768), first[1]) == (True, 0)
     assert await update("Docker-Client/28.2.2 (linux)") == first
-    assert await update("Docker-Client/28.2.2 (linux)", TargetPort=8081) == [0, 0], "that is another port"
+    assert await update("Docker-Client/28.2.2 (linux)", TargetPort=8081) == [0, 0], (
+        "a different port must not inherit the policy"
+    )
     assert await update("shoal", Policy="local", HealthPort=8090) == [8090, 0]
     assert await update("shoal") == [0, 0]
 
@@ -717,4 +728,6 @@ async def test_top_level_networks_stay_in_sync_with_task_template(manager: Api) 
     assert await networks("docker-sdk-python/7.1.0", top=[one, two], inner=[one]) == ([one, two], [one, two])
     assert await networks("docker-sdk-python/7.1.0", top=[one, two], inner=[two]) == ([two], [two])
     assert await networks("docker-sdk-python/7.1.0", top=[two]) == ([two], [two])
-    assert await networks("shoal", top=[two], inner=[]) == ([], []), "our command line knows one place"
+    assert await networks("shoal", top=[two], inner=[]) == ([], []), (
+        "the shoal CLI uses only the task template's networks"
+    )

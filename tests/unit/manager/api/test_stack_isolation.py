@@ -65,7 +65,7 @@ VERSIONS = ("1.24", "1.52")  # oldest and newest Engine API versions
 
 
 def forwarded_headers(asker: Caller, version: str = VERSIONS[-1]) -> dict[str, str]:
-    """Return the headers that a node adds when it forwards a request from `asker`."""
+    """Return the headers that a node adds when it forwards a user's request."""
     caller.set_caller(asker)
     found = caller.caller_headers() | {FORWARDED_HEADER: version, "User-Agent": "shoal"}
     caller.set_caller(caller.DAEMON)
@@ -212,7 +212,7 @@ async def test_paths_accept_objects_of_the_users_own_stack(site: TwoStackCluster
             given, params = await request_for(site, path, object)
             name = object.spec.name if isinstance(object, Stack) else object.id
             status, said = await site.ask(ALICE, method, re.sub("{.*?}", name, path), given, **params)
-            there = any(text in said for text in ("is in use by", "waits for approval", "is no job"))
+            there = any(text in said for text in ("is in use by", "awaiting approval", "is not a job"))
             assert status < 300 or there, (method, path, said)
 
 
@@ -318,7 +318,7 @@ def string_field_paths(type: inspect.Type, place: FieldPath = ()) -> Iterator[Fi
 
 
 def with_field_value(given: Any, place: FieldPath, text: str) -> Any:
-    """Return a copy of `given` with `text` at `place`, creating parent containers as needed."""
+    """Return a copy of the document with `text` at the field path, creating parent containers as needed."""
     if not place:
         return text
     first, *rest = place
@@ -422,5 +422,5 @@ async def test_shared_resource_conflicts_do_not_name_other_stacks(site: TwoStack
         *(("DELETE", f"/{kind}s/{id}", None) for kind, id in opened.items()),
     ):
         status, said = await site.ask(ALICE, method, path, given)
-        assert (status >= 400, "of another stack" in said) == (True, True), (path, said)
+        assert (status >= 400, "in another stack" in said) == (True, True), (path, said)
         assert not [text for one in site.of("blog") for text in identifiers_of(one) if text in said], said

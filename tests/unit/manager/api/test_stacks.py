@@ -110,7 +110,7 @@ async def test_deploy_with_any_invalid_service_changes_nothing(manager: Api) -> 
     status, answer = await manager.call("POST", f"{PATH}/shop", deploy_request(wrong))
     assert status == 400
     assert [fault["Where"] for fault in answer["Faults"]] == ["services.other.tty", "services.web"]
-    assert "true or false is needed" in answer["message"]
+    assert "must be true or false" in answer["message"]
     assert manager.store.view().revision == before
 
 
@@ -118,7 +118,7 @@ async def test_missing_external_secret_is_rejected(manager: Api) -> None:
     wanted = project(web={"secrets": ["ext"]}) | {"secrets": {"ext": {"external": True}}}
     _, answer = await manager.call("POST", f"{PATH}/shop", deploy_request(wanted))
     assert [fault["Where"] for fault in answer["Faults"]] == ["services.web.secrets"]
-    assert "secret ext is not there: create it" in answer["message"]
+    assert "secret ext does not exist: create it" in answer["message"]
 
 
 async def test_external_volume_must_exist_on_an_eligible_node(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -134,7 +134,7 @@ async def test_external_volume_must_exist_on_an_eligible_node(manager: Api, monk
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([Put(replace(node, description=replace(told, volumes=["old"])))])
     refused = await manager.refused("POST", f"{PATH}/shop", deploy_request(wanted))
-    assert refused == (400, f"{sentence} where the service may run: it is on here")
+    assert refused == (400, f"{sentence} on any node that can run the service: it exists on here")
     deploy["placement"] = {}
     await deploy_stack(manager, deploy_request(wanted))
 
@@ -156,15 +156,17 @@ async def test_changing_driver_opts_of_an_existing_volume_is_rejected(
     await deploy_stack(manager, make_request(**before))
     await report_volumes({"shop_data": options_fingerprint(before)}, "shop_data")
     status, sentence = await manager.refused("POST", f"{PATH}/shop?dry-run=true", make_request(**after))
-    assert (status, "volume shop_data is there with other driver_opts (on here)" in sentence) == (400, True)
+    assert (status, "volume shop_data already exists on here with different driver_opts" in sentence) == (400, True)
     assert (await deploy_stack(manager, make_request(**before)))["services.db"]["Action"] == "keep"
     await report_volumes({}, "shop_data")
-    assert (await manager.refused("POST", f"{PATH}/shop", make_request(**after)))[0] == 400, "it was made without any"
+    assert (await manager.refused("POST", f"{PATH}/shop", make_request(**after)))[0] == 400, (
+        "the volume was created without options"
+    )
     await report_volumes(None, "shop_data")  # an older node reports no option hashes
     assert (await deploy_stack(manager, make_request(**after)))["services.db"]["Action"] == "update"
     await report_volumes({"shop_data": options_fingerprint(before)}, "shop_data")
     assert (await deploy_stack(manager, make_request(**after)))["services.db"]["Action"] == "keep", (
-        "nothing stops for it"
+        "an unchanged service must not be rejected"
     )
     await deploy_stack(manager, make_request(**before))
     await report_volumes({})
@@ -196,7 +198,7 @@ async def test_changed_secret_is_replaced_and_old_one_removed_when_unused(manage
     secret = manager.store.view().find(Secret, "name", "shop_key")[0]
     assert secret.id != old
     assert manager.vault.unseal_secret(secret).spec.data == b"two"
-    assert len(shop_object_names(manager, Secret)) == 2, "the service may go back to the old one"
+    assert len(shop_object_names(manager, Secret)) == 2, "the old secret must be kept for a rollback"
     await deploy_stack(manager, shop_request(b"two", hostname="other"))
     await converge_tasks(manager)
     await converge_tasks(manager)
@@ -218,7 +220,7 @@ async def test_objects_dropped_from_the_file_are_removed(manager: Api) -> None:
 async def test_rollback_restores_services_and_secrets_of_a_revision(manager: Api) -> None:
     await deploy_stack(manager, shop_request(b"one"))
     await converge_tasks(manager)
-    none = "stack shop has no earlier revision: kept are 1"
+    none = "stack shop has no earlier revision (available revisions: 1)"
     assert await manager.refused("POST", f"{PATH}/shop/rollback") == (404, none)
     await deploy_stack(manager, shop_request(b"two", hostname="new"))
     await converge_tasks(manager)
@@ -232,7 +234,7 @@ async def test_rollback_restores_services_and_secrets_of_a_revision(manager: Api
     assert (last["Number"], last["By"], last["Note"]) == (3, "you@laptop", "rollback to 1")
     assert (await manager.refused("POST", f"{PATH}/shop/rollback", to="9")) == (
         404,
-        "stack shop has no revision 9: kept are 1, 2, 3",
+        "stack shop has no revision 9 (available revisions: 1, 2, 3)",
     )
 
 
@@ -280,7 +282,7 @@ async def test_200_services_are_one_transaction(manager: Api) -> None:
     took = time.process_time() - begin
     assert manager.store.view().revision == before + 1
     assert len(shop_object_names(manager, Service)) == 200
-    assert took < 20, "seconds of processor time, where one is usual"
+    assert took < 20, "CPU time in seconds; about 1 is normal"
 
 
 async def test_plan_reports_restarts_their_causes_and_scheduling_errors(manager: Api) -> None:
@@ -298,7 +300,7 @@ async def test_plan_reports_restarts_their_causes_and_scheduling_errors(manager:
     after["Images"] = {"web": {"Digest": DIGEST}}
     before = manager.store.view().revision
     steps = await deploy_stack(manager, after, **{"dry-run": "1"})
-    assert manager.store.view().revision == before, "a plan changes nothing"
+    assert manager.store.view().revision == before, "a dry run must change nothing"
     web, db = steps["services.web"], steps["services.db"]
     assert web["Fields"] == [
         {"Name": "image", "Old": "busybox:latest", "New": f"busybox:latest@{DIGEST}"},
@@ -306,8 +308,8 @@ async def test_plan_reports_restarts_their_causes_and_scheduling_errors(manager:
         {"Name": "environment.MORE", "New": "1"},
     ]
     assert (web["Restarts"], web["Why"]) == (2, ["image", "environment.MODE", "environment.MORE"])
-    assert "Restarts" not in db, "another place is no reason to stop a task that may stay"
-    assert db["Trouble"] == "no suitable node (no node has node.labels.disk==ssd)"
+    assert "Restarts" not in db, "a placement change alone must not count as a restart"
+    assert db["Trouble"] == "no suitable node (no node satisfies node.labels.disk==ssd)"
 
 
 async def test_plan_shows_service_fields_in_compose_syntax(manager: Api) -> None:
@@ -354,10 +356,12 @@ async def test_volume_removal_stays_pending_until_nodes_confirm(manager: Api) ->
     assert [step["Name"] for step in gone if step["Kind"] == "volume"] == ["own", "shop_data"]
     await converge_tasks(manager)
     wishes = {volume.spec.name: volume.id for volume in manager.store.view().all(Volume)}
-    assert set(wishes) == {"own", "shop_data", "shop_*"}, "the last one stands for the anonymous ones"
+    assert set(wishes) == {"own", "shop_data", "shop_*"}, "shop_* represents the anonymous volumes"
     await deploy_stack(manager, deploy_request(wanted))
     await converge_tasks(manager)
-    assert [volume.spec.name for volume in manager.store.view().all(Volume)] == ["own"], "a service wants the others"
+    assert [volume.spec.name for volume in manager.store.view().all(Volume)] == ["own"], (
+        "volumes that a service uses again must not be removed"
+    )
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     described = replace(node.description, removed_volumes=[wishes["own"]])
@@ -402,20 +406,22 @@ async def test_anonymous_volumes_are_renewed_only_when_tasks_are_replaced(manage
 async def test_plan_notes_node_bound_services_and_volumes(manager: Api) -> None:
     """The notes are omitted in a single-node cluster."""
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}}
-    places = {name: {PINNED_NODE_KEY: {"id": "n", "reason": f"./{name} is a folder of node n"}} for name in ("a", "b")}
+    places = {
+        name: {PINNED_NODE_KEY: {"id": "n", "reason": f"./{name} is a directory on node n"}} for name in ("a", "b")
+    }
     wanted = deploy_request(project(db={"volumes": ["/d"], "deploy": deploy}, web={"deploy": deploy}, **places))
     assert not (await manager.post(f"{PATH}/shop", wanted, **{"dry-run": "1"}))["Notes"]
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([Put(Node(id="other", description=node.description, status=node.status))])
     held, kept = (await manager.post(f"{PATH}/shop", wanted))["Notes"]
-    assert held == "services a, b run on one node only: ./a is a folder of node n, and 1 more"
+    assert held == "services a, b are pinned to one node: ./a is a directory on node n, and 1 more"
     assert kept.startswith("service db: anonymous volumes stay on their node")
 
 
 async def test_oversized_integer_is_rejected(manager: Api) -> None:
     wanted = deploy_request(project(web={"environment": {"A": 1 << 70}}))
     status, message = await manager.refused("POST", f"{PATH}/shop", wanted)
-    assert (status, "number" in message or "integer" in message.lower()) == (400, True)
+    assert (status, "is out of range" in message) == (400, True)
 
 
 async def test_revision_history_is_limited_by_count_and_size(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -440,10 +446,12 @@ async def test_no_revisions_are_stored_while_a_manager_is_outdated(manager: Api)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])
     plan = await manager.post(f"{PATH}/shop", shop_request())
-    assert plan["Notes"] == ["manager old is of an earlier release, which knows no revisions: none is kept"]
+    assert plan["Notes"] == [
+        "manager old runs an older release that does not support revisions: no revision is recorded"
+    ]
     assert (shop_object_names(manager, Service), shop_object_names(manager, Stack)) == (["shop_db", "shop_web"], [])
     status, said = await manager.refused("POST", f"{PATH}/shop/follow", {"URL": "https://git.example/x.git"})
-    assert (status, said) == (409, "manager old is of an earlier release, which knows no stacks: upgrade it first")
+    assert (status, said) == (409, "manager old runs an older release that does not support stacks: upgrade it first")
 
 
 async def test_partial_deploy_changes_only_named_services_and_their_dependencies(manager: Api) -> None:
@@ -462,7 +470,7 @@ async def test_partial_deploy_changes_only_named_services_and_their_dependencies
     assert (await manager.get("/services/shop_db"))["Version"] != before["db"]["Version"]
     assert shop_object_names(manager, Secret) == ["shop_key", "shop_more"]
     present = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]["Project"]
-    assert present["services"]["web"]["networks"] == ["front"], "as it was"
+    assert present["services"]["web"]["networks"] == ["front"], "a service that was not named must be unchanged"
     assert (present["services"]["db"]["command"], sorted(present["services"]), present["networks"]) == (
         "new", ["db", "web"], {"front": {}},
     )  # fmt: skip
@@ -495,14 +503,14 @@ async def test_services_of_an_inactive_profile_are_kept(manager: Api) -> None:
 
 async def test_invalid_partial_deploys_are_rejected(manager: Api) -> None:
     refused = await manager.refused("POST", f"{PATH}/shop", {**shop_request(), "Only": ["x"]})
-    assert refused == (400, "the project has no service x")
+    assert refused == (400, "service x is not defined in the project")
     wrong = {**deploy_request(project(web={"secrets": 5}, db={})), "Only": ["web"]}
     assert (await manager.refused("POST", f"{PATH}/shop", wrong))[0] == 400
     await deploy_stack(manager, shop_request())
     (stack,) = manager.store.view().all(Stack)
     await manager.store.commit([Delete(stack)])
     status, said = await manager.refused("POST", f"{PATH}/shop", {**shop_request(), "Only": ["web"]})
-    assert (status, "deploy it once without naming services" in said) == (409, True)
+    assert (status, "deploy the whole stack once before deploying individual services" in said) == (409, True)
 
 
 async def test_partial_deploy_adopts_a_docker_stack_and_keeps_other_services(manager: Api) -> None:
@@ -524,7 +532,7 @@ async def test_on_change_avoids_restart_only_if_nodes_support_it(manager: Api) -
     await converge_tasks(manager)
     before = await live_web_task_ids(manager)
     step = (await deploy_stack(manager, shop_request(b"two", **own)))["services.web"]
-    assert (step["Restarts"], step["Action"]) == (1, "update"), "the node says nothing of itself"
+    assert (step["Restarts"], step["Action"]) == (1, "update"), "the node does not report support for on_change"
     await converge_tasks(manager)
     assert await live_web_task_ids(manager) != before
     (node,) = manager.store.view().all(Node)
@@ -562,7 +570,7 @@ async def test_plan_shows_schedule_autoscale_and_canary_in_compose_syntax(manage
     new = await field_changes(1)
     assert new["x-shoal.schedule"] == ("", "0 3 * * * (Europe/Berlin)")
     assert (new["deploy.autoscale"], new["deploy.update_config.canary"]) == (("", "1 to 3 tasks"), ("", "1"))
-    durations = ("x-shoal.schedule.start_deadline", "deploy.autoscale.down_after", "deploy.update_config.then")
+    durations = ("x-shoal.schedule.start_deadline", "deploy.autoscale.down_after", "deploy.update_config.promote_after")
     assert await field_changes(2) == {
         "deploy.autoscale.max": ("3", "6"),
         **dict.fromkeys(durations, ("1h0m0s", "2h0m0s")),

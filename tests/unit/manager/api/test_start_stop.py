@@ -46,6 +46,6 @@ async def test_stop_is_rejected_while_a_manager_is_outdated(manager: Api) -> Non
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])
-    told = "manager old is of an earlier release, which knows no stopped services: upgrade it first"
+    told = "manager old runs an older release that does not support stopped services: upgrade it first"
     assert await manager.refused("POST", f"{PATH}/stop") == (409, told)
     assert not next(iter(manager.store.view().all(Service))).stopped

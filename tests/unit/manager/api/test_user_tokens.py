@@ -35,7 +35,7 @@ def test_dashboard_session_is_extended_by_use() -> None:
     assert dashboard_session_digests(prune_sessions(later, NOW + SESSION_LIFETIME)) == [b"page"]
     assert prune_sessions(later, NOW + 2 * SESSION_LIFETIME) == USER
     assert record_credential_use(later, {b"page", b"none"}, NOW + SESSION_LIFETIME - HOUR) is later, (
-        "not every use is written down"
+        "a repeated use must not cause another write"
     )
 
 

@@ -86,15 +86,15 @@ async def test_update_preserves_unspecified_fields(api: Api) -> None:
     ("wish", "status", "sentence"),
     [
         ({"Name": "Alice"}, 400, "invalid user name 'Alice'"),
-        ({"Name": "a" * 64}, 400, "at most 63"),
+        ({"Name": "a" * 64}, 400, "up to 63"),
         ({"Name": "a:b"}, 400, "invalid user name"),
         ({"Name": ""}, 400, "invalid user name"),
-        ({"Role": "root"}, 400, "invalid role 'root': it is admin, deploy, view or metrics"),
-        ({"Role": "deploy"}, 400, "needs the stacks"),
-        ({"Stacks": ["shop"]}, 400, "stacks are for the role deploy"),
+        ({"Role": "root"}, 400, "invalid role 'root': use admin, deploy, view or metrics"),
+        ({"Role": "deploy"}, 400, "requires at least one stack"),
+        ({"Stacks": ["shop"]}, 400, "stacks can only be assigned to the deploy role"),
         ({"Role": "deploy", "Stacks": ["a b"]}, 400, "invalid stack name 'a b'"),
         ({"Role": "deploy", "Stacks": [f"s{n}" for n in range(101)]}, 400, "too many"),
-        ({"Expires": 1}, 400, "out of range"),
+        ({"Expires": 1}, 400, "must be between 60 and"),
         ({"CSR": "x"}, 400, "invalid certificate request"),
         ({"Name": "taken"}, 409, "user taken already exists"),
     ],
@@ -131,11 +131,11 @@ async def test_a_user_has_several_tokens_each_with_a_name(api: Api) -> None:
     assert (await api.call("DELETE", f"{PATH}/ci/tokens/{listed[0]['ID']}"))[0] == 204
     assert [one["Name"] for one in await api.get(f"{PATH}/ci/tokens")] == ["night run"]
     for method, path, body, status, sentence in (
-        ("DELETE", f"/{listed[1]['ID']}", None, 404, "`shoal user tokens ci` shows them"),
-        ("POST", "", {"Name": "night run"}, 409, "has a token night run already"),
-        ("POST", "", {"Name": "a\nb"}, 400, "invalid name of a token"),
-        ("POST", "", {"Name": ""}, 400, "invalid name of a token"),
-        ("POST", "", {"Name": "x", "Expires": 1}, 400, "out of range"),
+        ("DELETE", f"/{listed[1]['ID']}", None, 404, "list tokens with `shoal user tokens ci`"),
+        ("POST", "", {"Name": "night run"}, 409, "already has a token named night run"),
+        ("POST", "", {"Name": "a\nb"}, 400, "invalid token name"),
+        ("POST", "", {"Name": ""}, 400, "invalid token name"),
+        ("POST", "", {"Name": "x", "Expires": 1}, 400, "must be between 60 and"),
     ):
         found, message = await api.refused(method, f"{PATH}/ci/tokens{path}", body)
         assert (found, sentence in message) == (status, True), message
@@ -151,7 +151,7 @@ async def test_additional_tokens_are_rejected_while_a_manager_is_outdated(api: A
     newer = replace(older, id="new", description=NodeDescription(hostname="new", engine=passed_on))
     await server.put(newer)
     status, message = await api.refused("POST", f"{PATH}/ann/tokens", {"Name": "x"})
-    assert (status, "manager old is of an earlier release" in message) == (409, True)
+    assert (status, "manager old runs an older release" in message) == (409, True)
     await server.put(replace(server.node("new"), description=replace(newer.description, features=SUPPORTED_FEATURES)))
     asked = {"user": _user(api, "ann").id, "digest": b64encode(users_api.credential_digest(token.encode())).decode()}
     assert await api.post(users_api.DASHBOARD_TOKEN_PATH, asked) == {"token": ""}

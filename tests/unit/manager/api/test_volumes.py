@@ -101,8 +101,8 @@ async def test_volume_move_can_be_redirected_and_canceled(manager: Api) -> None:
     ("volume", "node", "words"),
     [
         ("shop_data", "host9", "node host9 not found"),
-        ("shop_data", "host5", "node host5 takes no volumes now: it is in state down"),
-        ("shop_data", "host4", "service shop_db, which uses the volume, may not run on node host4"),
+        ("shop_data", "host5", "node host5 cannot accept volumes: it is in state down"),
+        ("shop_data", "host4", "service shop_db uses the volume but cannot run on node host4"),
         ("nothing", "host2", "no such volume: nothing"),
     ],
 )
@@ -121,7 +121,7 @@ async def test_move_to_a_node_without_enough_space_is_rejected(manager: Api) -> 
     assert node is not None
     await manager.store.commit([Put(replace(node, description=replace(node.description, free_space=3000)))])
     _, said = await manager.refused("POST", f"{PATH}/shop_data/move", {"Node": "host3"})
-    assert said == "node host3 has no room for the volume: it takes 4.1kB, about 3kB may be used there"
+    assert said == "not enough free space on node host3: the volume needs 4.1kB, about 3kB is available"
 
 
 async def test_placement_tracking_can_be_enabled_for_all_services(manager: Api) -> None:
@@ -142,16 +142,16 @@ async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
     (home,) = manager.store.view().all(VolumePlacement)
     age = (home.created_at - NOW).total_seconds() / 3600  # hours from the snapshot to the placement's creation
     assert await replica_findings(manager, age) == []
-    assert "no copy that is younger than" in (await replica_findings(manager, age + 1))[0]
+    assert "no replica newer than" in (await replica_findings(manager, age + 1))[0]
     troubled = home.states | {"node2": VolumeState(error="no space left on node host2")}
     await manager.store.commit([Put(replace(home, states=troubled))])
     assert await replica_findings(manager, age + 1) == [
-        "volume shop_data has none of 1 copies: no space left on node host2"
+        "volume shop_data has none of 1 replicas: no space left on node host2"
     ]
     more = replace(home, spec=replace(home.spec, copies=2))
     await manager.store.commit([Put(replace(more, version=manager.store.view().get(VolumePlacement, home.id).version))])  # type: ignore[union-attr]
     (said,) = await replica_findings(manager, age + 1)
-    assert said.startswith("volume shop_data has 1 of 2 copies: no other node can have a copy: ")
+    assert said.startswith("volume shop_data has 1 of 2 replicas: no other node is eligible for a replica: ")
     assert "not ready: host5" in said
 
 
@@ -169,7 +169,7 @@ async def test_volume_can_be_removed_cluster_wide_only_when_unused(manager: Api)
     await add_replicated_volume(manager)
     await manager.post("/services/create", spec_with_volume("shop_db", "shop", "shop_data"))
     _, said = await manager.refused("DELETE", f"{PATH}/shop_data")
-    assert said == "volume shop_data is in use by service shop_db: remove it first"
+    assert said == "volume shop_data is in use by service shop_db: remove the service first"
     assert (await manager.call("DELETE", "/services/shop_db"))[0] == 200
     assert (await manager.refused("DELETE", f"{PATH}/nothing"))[0] == 404
     for _ in range(2):

@@ -110,11 +110,11 @@ async def test_task_changes_are_streamed_until_removal(manager: Api) -> None:
         running = await lines.until("tasks", id=task.id, state="running")
         [service] = lines.last["services"]
         assert (running["container"], running["healthy"], running["error"]) == ("c0ffee", False, "")
-        assert (service["health"]["running"], service["health"]["why"]) == (1, "its health check fails")
+        assert (service["health"]["running"], service["health"]["why"]) == (1, "health check is failing")
         [task] = manager.store.view().find(Task, "service", id)
         await manager.store.commit([Put(replace(task, status=replace(status, message=RESTARTING_MESSAGE)))])
         assert (await lines.until("tasks", healthy=None))["state"] == "running"
-        assert lines.last["services"][0]["health"]["why"] == "a program starts again in its container"
+        assert lines.last["services"][0]["health"]["why"] == "a process is restarting in its container"
         [task] = manager.store.view().find(Task, "service", id)
         await manager.store.commit(
             [Put(replace(task, status=TaskStatus(state=TaskState.FAILED, err="task: <b>no</b>")))]
@@ -168,4 +168,4 @@ async def test_node_problem_is_streamed_with_its_reason(manager: Api, monkeypatc
         described = replace(node.description, taken_ports=["80/tcp"])
         await manager.store.commit([Put(replace(node, description=described))])
         told = await lines.until("nodes", id=NODE)
-        assert "another program uses port 80/tcp" in told["reason"]
+        assert f"port 80/tcp on node {NODE} is in use by another process" in told["reason"]

@@ -31,7 +31,7 @@ async def test_route_is_exclusive_unless_all_services_set_a_weight(manager: Api)
     for same in ({"Web": [SHOP]}, {"Labels": {"shoal.web": "shop.example.com"}}, {"Web": [{**SHOP, "Weight": 1}]}):
         status, text = await manager.refused("POST", "/services/create", make_service_spec("other", **same))
         assert status == 400
-        assert text.startswith("web address shop.example.com is already in use by service 'web'")
+        assert text.startswith("route shop.example.com is already in use by service 'web'")
     await create(manager, "api", Web=[{**SHOP, "Path": "/api"}])
     await create(manager, "blue", Web=[{"Host": "www.example.com", "Weight": 9}])
     await create(manager, "green", Web=[{"Host": "www.example.com", "Weight": 1}])
@@ -40,17 +40,20 @@ async def test_route_is_exclusive_unless_all_services_set_a_weight(manager: Api)
 @pytest.mark.parametrize(
     ("address", "sentence"),
     [
-        ({"Host": "Shop.example.com"}, "write the name in lower case"),
-        ({"Host": "10.0.0.1"}, "10.0.0.1 is an IP address, and HTTPS needs a name: write http://10.0.0.1, or a name"),
-        ({**SHOP, "Also": ["10.0.0.1"]}, "HTTPS needs a name"),
+        ({"Host": "Shop.example.com"}, "the hostname must be lowercase"),
+        (
+            {"Host": "10.0.0.1"},
+            "HTTPS requires a hostname, but 10.0.0.1 is an IP address: use http://10.0.0.1, or a hostname",
+        ),
+        ({**SHOP, "Also": ["10.0.0.1"]}, "HTTPS requires a hostname"),
         ({"Host": "shop.1", "TLS": "off"}, "'shop.1' does not appear to be an IPv4 or IPv6 address"),
-        ({**SHOP, "Port": 70000}, "port 70000 is not within 1 to 65535"),
+        ({**SHOP, "Port": 70000}, "port 70000 is out of range (1 to 65535)"),
         ({**SHOP, "TLS": "maybe"}, "unknown tls 'maybe': use off, both, passthrough"),
-        ({**SHOP, "Rate": "20"}, "write requests of one client in a time, as 20/s"),
+        ({**SHOP, "Rate": "20"}, "expected a per-client request rate such as 20/s"),
         ({**SHOP, "Headers": {"X-A": "a\r\nSet-Cookie: b"}}, "invalid header 'X-A'"),
-        ({**SHOP, "Redirect": "example.com"}, "'example.com' is no address as https://shop.example.com"),
+        ({**SHOP, "Redirect": "example.com"}, "'example.com' is not a valid HTTP or HTTPS URL"),
         ({**SHOP, "Allow": ["10.0.0.0/99"]}, "10.0.0.0/99"),
-        ({**SHOP, "Errors": {"200": "page"}}, "there is no own page for status '200'"),
+        ({**SHOP, "Errors": {"200": "page"}}, "status '200' cannot have a custom error page"),
     ],
 )
 async def test_invalid_route_settings_are_rejected(manager: Api, address: dict[str, Any], sentence: str) -> None:
@@ -70,9 +73,7 @@ async def test_ports_80_and_443_stay_with_their_first_user(manager: Api) -> None
     http["EndpointSpec"]["Ports"][0]["PublishedPort"] = 443
     status, text = await manager.refused("POST", "/services/create", make_service_spec("late", **http))
     assert status == 400
-    assert text.startswith(
-        "port '443/tcp' is already in use by the web addresses of service 'web', for shop.example.com"
-    )
+    assert text.startswith("port '443/tcp' is already in use by the proxy for service 'web' (shop.example.com)")
 
 
 async def test_ready_endpoint_waits_for_nodes_to_catch_up(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -106,8 +107,8 @@ async def test_rejected_raw_lines_are_reported_only_for_their_route(manager: Api
     said = replace(node.description, raw_config_errors={"bad.example.com": "unknown keyword 'no'"})
     await manager.store.commit([Put(replace(node, description=said))])
     told = {one["Service"]: one["Troubles"] for one in await manager.get(PATH)}
-    assert "its raw lines are left out: unknown keyword 'no'" in told["bad"]
-    assert not any("raw lines" in trouble for trouble in told["good"])
+    assert "haproxy_config was rejected: unknown keyword 'no'" in told["bad"]
+    assert not any("haproxy_config" in trouble for trouble in told["good"])
 
 
 async def test_only_the_first_route_or_port_replaces_tasks(manager: Api) -> None:
@@ -131,7 +132,7 @@ async def test_route_list_shows_targets_and_errors(manager: Api) -> None:
     id = await create(manager, "web", Web=[SHOP], Labels={"shoal.web": "web.internal", "shoal.web.port": "8000"})
     shop, internal = await manager.get(PATH)
     assert (shop["URL"], shop["Service"], shop["Port"]) == ("https://shop.example.com", "web", 0)
-    assert shop["Troubles"] == [NO_TASK, "its certificate is on the way"]
+    assert shop["Troubles"] == [NO_TASK, "certificate issuance is pending"]
     assert (internal["Address"], internal["Port"], internal["Troubles"]) == ("web.internal", 8000, [NO_TASK])
     assert (shop["Pending"], internal["Pending"]) == (True, False)
 
@@ -142,10 +143,13 @@ async def test_route_list_shows_targets_and_errors(manager: Api) -> None:
     away = replace(node, description=replace(node.description, proxy_error="nginx uses port 443"))
     await manager.store.commit([Put(replace(task, status=running)), Put(away)])
     shop, internal = await manager.get(PATH)
-    assert shop["Troubles"][0] == "its image exposes no TCP port, or several: name one, as shop.example.com:8000"
+    assert (
+        shop["Troubles"][0]
+        == "the image does not expose exactly one TCP port: specify one, such as shop.example.com:8000"
+    )
     assert internal["Troubles"] == ["node node0: nginx uses port 443"]
     assert internal["Nodes"] == {"node0": "nginx uses port 443"}
-    assert "let DNS name other nodes" in internal["Steps"]["node node0: nginx uses port 443"]
+    assert "point DNS only at other nodes" in internal["Steps"]["node node0: nginx uses port 443"]
 
 
 async def test_route_list_shows_pending_health_check_and_unicode_names(manager: Api) -> None:
@@ -155,7 +159,7 @@ async def test_route_list_shows_pending_health_check_and_unicode_names(manager: 
     starting = TaskStatus(state=TaskState.STARTING, timestamp=task.created_at, healthy=False)
     await manager.store.commit([Put(replace(task, status=starting))])
     plain, shop = await manager.get(PATH)
-    assert (plain["URL"], plain["Troubles"]) == ("http://10.0.0.1", ["no task is ready: waiting for its health check"])
+    assert (plain["URL"], plain["Troubles"]) == ("http://10.0.0.1", ["no task is ready: waiting for health check"])
     assert (shop["URL"], shop["Shown"]) == ("https://xn--bcher-kva.example/neu", "https://bücher.example/neu")
 
 
@@ -178,10 +182,10 @@ async def test_route_with_custom_certificate_reports_its_status(manager: Api, tm
     assert good["Certificate"]["Until"] == good["Until"]
     assert good["Troubles"] == [NO_TASK]
     ending = await create_route(issue_pem("ending", (80, 10)))
-    assert ending["Troubles"][1].startswith("the certificate of secret pair1 ends in 10 days: ")
+    assert ending["Troubles"][1].startswith("the certificate of secret pair1 expires in 10 days: ")
     none = await create_route("no certificate")
     assert none["Certificate"] is None
-    assert none["Troubles"][1].startswith("secret pair2 has no certificate")
+    assert none["Troubles"][1].startswith("secret pair2 contains no valid certificate")
 
 
 async def test_service_lists_urls_only_while_a_node_serves_them(manager: Api) -> None:
@@ -243,20 +247,20 @@ async def test_traefik_labels_create_routes_only_while_enabled(manager: Api) -> 
     await set_label_source(manager, "traefik")
     old, same, shop = await manager.get(PATH)
     assert [one["URL"] for one in (old, same, shop)] == [*["https://old.example.com"] * 2, "https://shop.example.com"]
-    assert old["Troubles"][-1] == "service same has this address, too"
+    assert old["Troubles"][-1] == "service same also uses this route"
     await manager.call("DELETE", "/services/same")
     assert [version(name) for name in ("web", "old", "other")] == [2, 2, 1]
     status, text = await manager.refused("POST", "/services/create", make_service_spec("more", Web=[SHOP]))
     assert (status, text.partition(":")[0]) == (
         400,
-        f"web address shop.example.com is already in use by service 'web' ({id})",
+        f"route shop.example.com is already in use by service 'web' ({id})",
     )
     made = await manager.post(
         "/services/create",
         make_service_spec("new", Labels=traefik_labels("new.example.com", routers__r__service="a@file")),
     )
-    router = "traefik.http.routers.r gives no web address: service a@file is none of these labels"
-    assert made["Warnings"] == [router, "so it has no web address by its labels"]
+    router = "traefik.http.routers.r is skipped: service a@file is not defined in these labels"
+    assert made["Warnings"] == [router, "no routes were created from its Traefik labels"]
 
     found = await manager.get(f"/services/{id}")
     await manager.post(f"/services/{id}/update", make_service_spec("web"), version=str(found["Version"]["Index"]))
@@ -264,4 +268,4 @@ async def test_traefik_labels_create_routes_only_while_enabled(manager: Api) -> 
     assert await manager.get(PATH) == []
     back = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
     await manager.post(f"/services/{id}/update", make_service_spec("web"), version=back, rollback="previous")
-    assert await manager.get(PATH) == [], "a rollback brings the labels back, not what they meant"
+    assert await manager.get(PATH) == [], "a rollback restores the labels, but not the routes derived from them"

@@ -28,7 +28,7 @@ SHOP = "shop.example.com"
 
 @asynccontextmanager
 async def canned_server(*answers: str) -> AsyncIterator[tuple[int, list[str]]]:
-    """Run a server that writes `answers` and closes the connection. Yield its port and the requests it receives."""
+    """Run a server that writes the given responses and closes the connection. Yield its port and the requests it receives."""
     asked: list[str] = []
 
     async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -56,10 +56,10 @@ async def test_cluster_marker_distinguishes_own_proxies_from_other_servers() -> 
     ours = ProxyProber("the-mark", {})
     async with canned_server("HTTP/1.1 200 OK\r\n\r\n", "the-mark") as (port, asked):
         assert await ours.probe(LOOPBACK, SHOP, port) == ""
-        assert await ProxyProber("another", {}).probe(LOOPBACK, SHOP, port) == f"another server answers at port {port}"
+        assert await ProxyProber("another", {}).probe(LOOPBACK, SHOP, port) == f"another server responds on port {port}"
     assert asked[0].startswith(f"GET {CLUSTER_PROBE_PATH} HTTP/1.1\r\nHost: {SHOP}\r\n")
     closed = free_port()
-    assert await ours.probe(LOOPBACK, SHOP, closed) == f"nothing answers at port {closed} (Connection refused)"
+    assert await ours.probe(LOOPBACK, SHOP, closed) == f"port {closed} does not respond (Connection refused)"
 
 
 async def test_probe_sends_proxy_header_only_to_nodes_that_trust_the_sender() -> None:
@@ -72,8 +72,8 @@ async def test_probe_sends_proxy_header_only_to_nodes_that_trust_the_sender() ->
 @pytest.mark.parametrize(
     ("code", "level", "text"),
     [
-        (socket.EAI_NONAME, WARNING, "DNS does not know the name"),
-        (socket.EAI_AGAIN, UNKNOWN, "the name could not be looked up on a manager's machine: "),
+        (socket.EAI_NONAME, WARNING, "no DNS record found"),
+        (socket.EAI_AGAIN, UNKNOWN, "DNS lookup failed on a manager: "),
     ],
 )
 async def test_unresolvable_hostnames_are_reported_in_one_finding(code: int, level: str, text: str) -> None:
@@ -106,7 +106,7 @@ async def test_recheck_resolves_only_hostnames_that_failed(manager: Api) -> None
         return []  # the lookup no longer fails
 
     names = HostnameChecker(fake_resolve)
-    names.problems[SHOP] = HostnameProblem("DNS does not know the name", "")
+    names.problems[SHOP] = HostnameProblem("no DNS record found", "")
     await names.recheck_failed(manager.store.view(), ["other.example"])
     assert asked == []
     await names.recheck_failed(manager.store.view(), [SHOP, "other.example"])

@@ -39,7 +39,7 @@ async def test_also_rejects_anything_but_a_hostname(manager: Api, name: str) -> 
     routes = [{"Host": "shop.example", "Also": [name]}]
     status, message = await manager.refused("POST", "/services/create", make_service_spec(Web=routes))
     assert status == 400
-    assert f"{name!r} in also is not a hostname" in message
+    assert f"{name!r} in redirect_from is not a hostname" in message
 
 
 def test_manager_normalizes_a_stored_spec() -> None:

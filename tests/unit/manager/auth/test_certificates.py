@@ -70,8 +70,8 @@ def test_no_certificate_outlives_its_root() -> None:
 @pytest.mark.parametrize(
     ("request_text", "sentence"),
     [
-        ("", "a PEM text"),
-        ("-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n-----END CERTIFICATE REQUEST-----\n", "a PEM text"),
+        ("", "expected a PEM block"),
+        ("-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n-----END CERTIFICATE REQUEST-----\n", "expected a PEM block"),
         (csr("rsa"), "an ECDSA key"),
         (csr("ed25519"), "an ECDSA key"),
     ],
@@ -89,7 +89,7 @@ def test_csr_with_invalid_signature_is_rejected() -> None:
     )
     assert forged != der
     text = x509.load_der_x509_csr(forged).public_bytes(serialization.Encoding.PEM).decode()
-    with pytest.raises(InvalidArgument, match="not signed by the key"):
+    with pytest.raises(InvalidArgument, match="the signature does not match its public key"):
         csr_key(text)
 
 
@@ -102,7 +102,7 @@ def test_user_supplied_root_issues_certificates_and_can_be_cross_signed(kind: st
     assert validate_root(new.certificate, new.key) == new.certificate
     leaf = sign_csr(generate_key_and_csr()[1], NODE, WEEK, new.certificate, new.key)
     check_chain(leaf, old.certificate + new.certificate)
-    with pytest.raises(Forbidden, match="does not come from this cluster's root"):
+    with pytest.raises(Forbidden, match="was not issued by this cluster's root CA"):
         check_chain(leaf, old.certificate)
     check_chain(leaf + cross_sign(new.certificate, old.certificate, old.key), old.certificate)
 
@@ -119,12 +119,12 @@ def test_node_certificate_cannot_act_as_ca() -> None:
 @pytest.mark.parametrize(
     ("root", "key", "sentence"),
     [
-        ("x", "", "a PEM text"),
+        ("x", "", "expected a PEM-encoded"),
         (make_root_ca(ca=False).certificate, "", "CA:TRUE"),
         (make_root_ca(end=timedelta(hours=-1)).certificate, "", "only"),
-        (make_root_ca().certificate, make_root_ca().key, "not the key of the CA certificate"),
-        (make_root_ca().certificate, "x", "unencrypted private key"),
-        (sign_csr(generate_key_and_csr()[1], NODE, WEEK, *generate_root()), "", "signed by itself"),
+        (make_root_ca().certificate, make_root_ca().key, "does not match the CA certificate"),
+        (make_root_ca().certificate, "x", "unencrypted PEM private key"),
+        (sign_csr(generate_key_and_csr()[1], NODE, WEEK, *generate_root()), "", "must be a self-signed root"),
     ],
 )
 def test_invalid_root_is_rejected(root: str, key: str, sentence: str) -> None:

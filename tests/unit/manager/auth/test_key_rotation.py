@@ -101,7 +101,7 @@ async def test_all_data_is_reencrypted_once_all_managers_have_the_new_key(server
     await server.put(replace(server.node(down.node_id), status=NodeStatus(state="down")))
     await report_both_keys(server, MANAGER_ID)
     assert not await reconcile_once(server, loop)
-    assert server.cluster.next_key, "it waits for the manager that has not got it"
+    assert server.cluster.next_key, "the rotation must wait for the manager that lacks the new key"
     await report_both_keys(server, other)
     while await reconcile_once(server, KeyRotationLoop(Vault(OLD_KEY, [NEW_KEY]))):  # a new leader for each step
         assert server.context.vault.unseal_secret(server.store.view().get(Secret, "s1")).spec.data == b"hush"  # type: ignore[arg-type]
@@ -186,7 +186,7 @@ async def test_only_managers_receive_new_key_on_certificate_renewal(server: Mana
     renewed = await certificates.renew_identity(identity, [server.address], cluster_key_digest(NEW_KEY))
     assert renewed.keys is not None
     assert (renewed.keys.cluster, renewed.keys.other_cluster_keys) == (OLD_KEY, [NEW_KEY])
-    with pytest.raises(Unavailable, match="no manager that answers has the cluster's new key"):
+    with pytest.raises(Unavailable, match="no reachable manager has the new cluster key"):
         await certificates.renew_identity(identity, [server.address], cluster_key_digest(b"x" * 32))
     worker = await certificates.renew_identity(await server.join(), [server.address], cluster_key_digest(NEW_KEY))
     assert worker.keys is not None
@@ -200,7 +200,7 @@ async def test_backup_taken_during_rotation_resumes_it_on_restore(server: Manage
         assert made.cluster.next_key == wanted
         assert tokens.build_join_tokens(made.cluster, Vault(content.cluster_key, content.other_keys)) == server.tokens
     await server.put(replace(server.cluster, key=cluster_key_digest(NEW_KEY), next_key=""))
-    with pytest.raises(Unavailable, match="has still to get the cluster's new key"):
+    with pytest.raises(Unavailable, match="has not received the new cluster key yet"):
         await capture_backup(server.store, Vault(OLD_KEY))
 
 

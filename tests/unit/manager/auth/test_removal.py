@@ -78,7 +78,9 @@ async def test_removed_manager_is_blocked_until_its_certificate_expires(
     await world.remove("two")
     guard = PeerAuthorizer(world.store, "c")
     for former in (first, "two"):
-        assert "it was removed" in (guard._denial_reason(Peer(former, "manager", "c"), RAFT_STREAM_PATH) or "")
+        assert "has been removed from this cluster" in (
+            guard._denial_reason(Peer(former, "manager", "c"), RAFT_STREAM_PATH) or ""
+        )
     assert removal.recently_removed_ids(world.cluster(), clock.now - timedelta(minutes=20)) == ["two"]
     clock.now += timedelta(days=91)
     await world.remove("old" if first == "one" else "one")
@@ -91,7 +93,7 @@ async def test_removed_manager_stays_blocked_in_case_a_stale_manager_renewed_it(
     await world.remove("one")
     clock.now += timedelta(days=90 + 20)
     await world.remove("two")
-    assert "it was removed" in (
+    assert "has been removed from this cluster" in (
         PeerAuthorizer(world.store, "c")._denial_reason(Peer("one", "manager", "c"), RAFT_STREAM_PATH) or ""
     )
 

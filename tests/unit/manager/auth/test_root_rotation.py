@@ -171,7 +171,7 @@ async def test_issuing_rotation_can_only_be_completed_or_reverted(world: Rotatio
     await world.respecify(force_rotate=1)
     await world.trust("a", "b")
     await world.renew("a")
-    with pytest.raises(Conflict, match="under way"):
+    with pytest.raises(Conflict, match="rotation is in progress"):
         await world.respecify(force_rotate=2)
     await world.respecify(signing_ca_cert=old.certificate, force_rotate=1)
     assert issuing_root(world.cluster).certificate == old.certificate
@@ -192,9 +192,12 @@ async def test_other_ca_settings_do_not_start_rotation(world: RotationCluster) -
 @pytest.mark.parametrize(
     ("config", "sentence"),
     [
-        ({"signing_ca_cert": make_root_ca().certificate}, "needs its key"),
+        ({"signing_ca_cert": make_root_ca().certificate}, "requires its key"),
         ({"signing_ca_key": make_root_ca().key, "force_rotate": 1}, "certificate is missing"),
-        ({"external_cas": [ExternalCA(url="https://ca", ca_cert=make_root_ca().certificate)]}, "another root"),
+        (
+            {"external_cas": [ExternalCA(url="https://ca", ca_cert=make_root_ca().certificate)]},
+            "does not use the cluster's root certificate",
+        ),
     ],
 )
 async def test_inconsistent_ca_config_is_rejected(
@@ -210,7 +213,7 @@ async def test_new_root_with_same_subject_is_rejected(world: RotationCluster) ->
     await world.trust("a", "b", "down")
     await world.renew("a", "b", "down")
     assert world.cluster.root_rotation is None
-    with pytest.raises(InvalidArgument, match="same subject"):
+    with pytest.raises(InvalidArgument, match="subject must differ"):
         await world.respecify(signing_ca_cert=other.certificate, signing_ca_key=other.key)
 
 

@@ -103,12 +103,14 @@ class RotationModel:
     def check(self) -> None:
         """Assert mutual trust. Servers use the cluster's current roots, and clients use the last ones they received."""
         for id in NODES:
-            assert is_trusted(self.cluster.tls_info.trust_root, self.holds[id]), f"managers do not let {id} in"
+            assert is_trusted(self.cluster.tls_info.trust_root, self.holds[id]), f"managers do not trust {id}"
             for other in NODES:
                 assert is_trusted(self.trusts[id], self.holds[other]), f"{id} does not trust {other}"
             assert is_trusted(self.trusts[id], issuing_root(self.cluster)), f"{id} does not trust new certificates"
         assert self.cluster.root_ca is not None
-        assert is_trusted(self.cluster.root_ca.certificate, issuing_root(self.cluster)), "join tokens lead nowhere"
+        assert is_trusted(self.cluster.root_ca.certificate, issuing_root(self.cluster)), (
+            "join tokens pin a root that does not trust the issuer"
+        )
 
 
 def is_trusted(trust: str, issuer: RootCA) -> bool:

@@ -35,11 +35,11 @@ async def test_worker_is_caught_up_once_it_confirms_pending_changes() -> None:
     await worker.telling.wait_until_applied()
     worker.owes = True
     waiting = asyncio.create_task(worker.telling.wait_until_applied())
-    assert await is_still_pending(waiting), "it was not told yet"
+    assert await is_still_pending(waiting), "the update has not been sent yet"
     worker.told(7)
-    assert await is_still_pending(waiting), "it has not confirmed"
+    assert await is_still_pending(waiting), "the worker has not confirmed the update"
     worker.telling.record_applied(6)
-    assert await is_still_pending(waiting), "not that"
+    assert await is_still_pending(waiting), "the worker confirmed only an earlier update"
     worker.owes = True  # later changes are not awaited
     worker.telling.record_sent(8)
     worker.telling.record_applied(7)

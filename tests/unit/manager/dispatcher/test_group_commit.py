@@ -18,7 +18,7 @@ class GroupCommitHarness:
     def __init__(self, store: StateStore, monkeypatch: pytest.MonkeyPatch) -> None:
         self.store = store
         self.commits: list[int] = []
-        self.before: Callable[[], object] = lambda: None
+        self.before_commit: Callable[[], object] = lambda: None
         self.commit = store.commit
         monkeypatch.setattr(store, "commit", self._commit)
         self.writer = NodeUpdateBatcher(store)
@@ -26,7 +26,7 @@ class GroupCommitHarness:
     async def _commit(self, changes: Sequence[Change], *, leading: bool = False) -> int:
         if changes:
             self.commits.append(len(changes))
-        self.before()
+        self.before_commit()
         await asyncio.sleep(0)
         return await self.commit(changes, leading=leading)
 
@@ -67,7 +67,7 @@ async def test_two_updates_to_one_node_are_both_applied(world: GroupCommitHarnes
 async def test_canceled_update_does_not_affect_others(world: GroupCommitHarness) -> None:
     first = asyncio.ensure_future(world.writer.update("n1", append_to_instance))
     second = asyncio.ensure_future(world.writer.update("n2", append_to_instance))
-    world.before = lambda: (first.cancel(), setattr(world, "before", lambda: None))
+    world.before_commit = lambda: (first.cancel(), setattr(world, "before_commit", lambda: None))
     await asyncio.gather(first, second, return_exceptions=True)
     assert first.cancelled()
     assert world.instance(2) == "i"
@@ -77,12 +77,12 @@ async def test_conflicting_write_is_preserved(world: GroupCommitHarness) -> None
     others: list[asyncio.Task[int]] = []
 
     def interfere() -> None:
-        world.before = lambda: None
+        world.before_commit = lambda: None
         node = world.store.view().get(Node, "n1")
         assert node is not None
         others.append(asyncio.ensure_future(world.commit([Put(replace(node, instance="x"))])))  # type: ignore[arg-type]
 
-    world.before = interfere
+    world.before_commit = interfere
     await asyncio.gather(*(world.writer.update(f"n{number}", append_to_instance) for number in range(3)), *others)
     assert [world.instance(number) for number in range(3)] == ["i", "xi", "i"]
 

@@ -71,7 +71,7 @@ async def test_new_leader_does_not_ack_heartbeats_from_an_earlier_term(store: St
             LeaderHeartbeatAck(term=0, received_at=10.0, confirmed_at=90.0, revision=8),
         )
         == 0.0
-    ), "it does not lead yet"
+    ), "the manager is not the leader yet"
 
 
 async def test_leader_on_older_release_acks_no_heartbeats(store: StateStore) -> None:
@@ -86,4 +86,6 @@ async def test_leader_also_needs_quorum_to_ack_its_own_sessions(store: StateStor
     await leader._confirm_leadership()
     assert relay_heartbeat(leader, sign, 2.0, leader.make_receipt()) == 2.0
     clock.now += 1
-    assert relay_heartbeat(leader, sign, 3.0, leader.make_receipt()) == 2.0, "it may have lost the others since"
+    assert relay_heartbeat(leader, sign, 3.0, leader.make_receipt()) == 2.0, (
+        "the leader may have lost its quorum since the last confirmation"
+    )

@@ -43,7 +43,7 @@ class FakePeerManagers:
 
     async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> None:
         if self.cut:
-            raise Unavailable("cut off")
+            raise Unavailable("partitioned")
         self.told.append([*nodes])
 
     async def has_session(self, node_id: str, instance: str) -> bool:
@@ -54,7 +54,7 @@ class FakePeerManagers:
 
 
 class LivenessHarness:
-    """Runs the liveness check on a fake clock. `look` advances time in regular polls, and `freeze` simulates a suspended process."""
+    """Runs the liveness check on a fake clock. `advance` moves time in regular polls, and `freeze` simulates a suspended process."""
 
     def __init__(self, store: StateStore) -> None:
         self.store = store
@@ -170,7 +170,7 @@ async def test_failed_heartbeat_relay_is_retried(world: LivenessHarness) -> None
         await world.liveness.forward_heartbeats()
     assert world.readiness.unready_reason == ""
     world.clock.now += GRACE * 0.5
-    assert world.readiness.unready_reason == "the leader does not hear of this manager's nodes"
+    assert world.readiness.unready_reason == "this manager cannot forward heartbeats to the leader"
     world.others.cut = False
     world.liveness.record_local_heartbeat("b")
     await world.liveness.forward_heartbeats()

@@ -82,7 +82,7 @@ class AssignmentsHarness:
         self._events = store.watch()
 
     async def commit(self, *changes: Change) -> None:
-        """Commit the changes and pass the resulting event to the session directory."""
+        """Commit the changes and pass the resulting event to the subscription index."""
         await self.store.commit(changes)
         event = await anext(self._events)
         for changed in event.changes:
@@ -246,7 +246,7 @@ async def test_an_unrelated_change_marks_nothing(world: AssignmentsHarness) -> N
 
 async def test_new_session_closes_the_old_one(world: AssignmentsHarness) -> None:
     old, new = world.worker(), world.worker()
-    assert old.closed == "the node began a new session"
+    assert old.closed == "the node opened a new session"
     world.directory.unregister(old.set)
     old.set.unsubscribe_all()
     await world.put_task(make_web_task())
@@ -348,7 +348,7 @@ async def test_backup_target_nodes_get_peer_addresses_and_the_key_only_if_needed
     await world.commit(Put(VolumePlacement(id="v", spec=spec, primary="c", replicas=["b"])))
     for worker in (first, second, home):
         worker.hear()
-    assert second.holds["targets"]["spare"].key == "k", "it may save its copy"
+    assert second.holds["targets"]["spare"].key == "k", "a replica node needs the key to back up its replica"
     assert first.holds["targets"]["spare"].keep == {"data": {"last": 1}}
     assert home.holds["targets"]["spare"].key == "k"
 

@@ -11,7 +11,7 @@ from manager.store.base import Delete, Put
 from tests.unit.manager.dispatcher.objects import make_node, make_web_task
 from tests.unit.manager.dispatcher.test_node_assignments import AssignmentsHarness, change_random_task, world
 
-__all__ = ["world"]
+__all__ = ["harness"]
 
 
 async def update_node(world: AssignmentsHarness, id: str, **fields: object) -> None:
@@ -23,15 +23,15 @@ async def update_node(world: AssignmentsHarness, id: str, **fields: object) -> N
 async def test_peers_are_sent_to_nodes_on_the_same_network(world: AssignmentsHarness) -> None:
     one, two = world.worker("n1"), world.worker("n2")
     await world.put_task(make_web_task(1, "n1"))
-    assert one.hear()[0].peers == {}, "its own containers a node knows"
+    assert one.hear()[0].peers == {}, "a node's own containers are not sent as peers"
     expected = Peer(network_id="ing", node_id="n1", host="192.0.2.1", addresses=["10.0.0.11"])
-    assert two.hear()[0].peers == {"ing/t1": expected}, "it is on the ingress network only"
+    assert two.hear()[0].peers == {"ing/t1": expected}, "n2 is only on the ingress network"
     await world.put_task(make_web_task(2, "n2"))
     assert set(one.hear()[0].peers) == {"front/t2", "ing/t2"}
     assert set(two.hear()[0].peers) == {"front/t1"}
     await world.put_task(make_web_task(2, "n2", TaskState.COMPLETE))
     assert sorted(one.hear()[1]["peers"]) == ["front/t2", "ing/t2"]
-    assert two.hear()[1]["peers"] == ["front/t1"], "nothing on the node needs the network any more"
+    assert two.hear()[1]["peers"] == ["front/t1"], "the node no longer needs the network"
 
 
 async def test_attached_containers_and_node_addresses_are_peers(world: AssignmentsHarness) -> None:
@@ -46,10 +46,10 @@ async def test_attached_containers_and_node_addresses_are_peers(world: Assignmen
         ],
     )
     assert two.hear()[0].peers["front/n1@c"].addresses == ["10.0.1.9", "fd00::9"]
-    assert "front/t2" in one.hear()[0].peers, "the guest's node reaches the network, too"
+    assert "front/t2" in one.hear()[0].peers, "a node with an attached container must receive the network's peers"
     await update_node(world, "n1", attachments=[NetworkAttachment(network_id="ing", addresses=["10.0.0.5/24"])])
     own = one.hear()[0].peers["ing/n1"]
-    assert own == two.hear()[0].peers["ing/n1"], "a node hears of its own address in the same words"
+    assert own == two.hear()[0].peers["ing/n1"], "a node must receive the same entry for its own address"
     await update_node(world, "n1", attached_containers=[], attachments=[])
     assert sorted(two.hear()[1]["peers"]) == ["front/n1@c", "ing/n1"]
 
@@ -62,10 +62,10 @@ async def test_node_address_change_updates_its_peers(world: AssignmentsHarness) 
     assert two.hear()[0].peers["ing/t1"].host == "198.51.100.1"
     await update_node(world, "n1", description=make_node("n1", "").description, status=NodeStatus(addr="203.0.113.1"))
     assert two.hear()[0].peers["ing/t1"].host == "203.0.113.1", (
-        "a node that does not say is where its session came from"
+        "without a data path address, the session's address must be used"
     )
     await update_node(world, "n1", status=NodeStatus())
-    assert two.hear()[1]["peers"] == ["ing/t1"], "nobody knows where it is"
+    assert two.hear()[1]["peers"] == ["ing/t1"], "a peer without a known address must be removed"
 
 
 async def test_data_path_port_change_updates_peers(world: AssignmentsHarness) -> None:
@@ -122,13 +122,13 @@ async def test_wireguard_keys_are_sent_only_for_encrypted_networks(world: Assign
     two = world.worker("n2")
     await world.put_task(make_web_task(1, "n1"))
     await world.put_task(make_web_task(2, "n2"))
-    assert two.hear()[0].peers["front/t1"].wireguard is None, "a node that has told no key yet"
+    assert two.hear()[0].peers["front/t1"].wireguard is None, "the node has not reported a key yet"
     one = world.store.view().get(Node, "n1")
     assert one is not None
     told = WireGuard(key="k", next_key="l", port=51820)
     await update_node(world, "n1", description=replace(one.description, wireguard=told))
     changed, removed = two.hear()
-    assert (set(changed.peers), removed) == ({"front/t1"}, {}), "on other networks keys are no news"
+    assert (set(changed.peers), removed) == ({"front/t1"}, {}), "keys must not be sent for unencrypted networks"
     assert changed.peers["front/t1"].wireguard == told
     await update_node(world, "n1", description=replace(one.description, hostname="other", wireguard=told))
-    assert not two.hear()[0].peers, "nothing about keys has changed"
+    assert not two.hear()[0].peers, "the keys are unchanged"

@@ -25,7 +25,7 @@ async def test_unresponsive_store_is_detected() -> None:
     store: Any = SimpleNamespace(barrier=barrier)
     found = ManagerReadiness(store, time.monotonic)
     watching = asyncio.ensure_future(found.run())
-    await eventually(lambda: "lost the others" in found.unready_reason)
+    await eventually(lambda: "lost contact with the quorum" in found.unready_reason)
     watching.cancel()
 
 

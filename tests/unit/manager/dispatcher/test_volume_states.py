@@ -71,8 +71,10 @@ async def test_full_report_replaces_all_states_of_the_node() -> None:
             await eventually(lambda: "n2" in stored_states(opened.view(), "a"))
             node = Node(id="5tb3dj8p4j2hh2kq9yeyp5a1w", description=NodeDescription(hostname="db2"))
             await opened.commit([Put(node)])
-            made.put("n2", {"b": VolumeState(error=f"no copy on node {node.id}: it is off")}, complete=False)
-            await eventually(lambda: stored_states(opened.view(), "b")["n2"].error == "no copy on node db2: it is off")
+            made.put("n2", {"b": VolumeState(error=f"failed to sync to node {node.id}: unreachable")}, complete=False)
+            await eventually(
+                lambda: stored_states(opened.view(), "b")["n2"].error == "failed to sync to node db2: unreachable"
+            )
         told = stored_states(opened.view(), "a")["n2"]
         assert (len(told.error), len(told.preserved_volumes)) == (MAX_ERROR_LENGTH, MAX_SET_ASIDE_NAMES)
         assert stored_states(opened.view(), "c") == {"n3": REPLICA_STATE}

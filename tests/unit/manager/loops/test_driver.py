@@ -88,7 +88,7 @@ async def test_key_is_reconciled_again_at_its_wake_time() -> None:
         await wait_until_labeled(store, "a")
 
 
-@pytest.mark.parametrize("error", [VersionConflict("somebody was faster"), Unavailable("no quorum")])
+@pytest.mark.parametrize("error", [VersionConflict("concurrent update"), Unavailable("no quorum")])
 async def test_failed_batch_is_retried(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
     monkeypatch.setattr(driver, "RETRY_DELAY", 0.001)
     async with run_driver(LabelingLoop()) as store:
@@ -118,7 +118,7 @@ def failing_once(commit: Callable[..., Awaitable[int]], error: Exception) -> Cal
     failures = [error]
 
     async def flaky_commit(changes: Sequence[Change], *, leading: bool = False) -> int:
-        assert leading, "the driver writes only as leader"
+        assert leading, "the driver must commit only as the leader"
         if failures:
             raise failures.pop()
         return await commit(changes, leading=leading)

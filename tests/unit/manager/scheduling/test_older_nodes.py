@@ -48,13 +48,13 @@ def test_task_needs_a_node_that_supports_its_fields() -> None:
     older, present = load(fields=[]), load(fields=SUPPORTED_FEATURES)
     assert rejection_reason(older) == rejection_reason(present, privileged=True, runtime="runc") == ""
     assert rejection_reason(older, privileged=True, runtime="runc") == (
-        "no suitable node (1 node with an older release that does not know privileged, runtime)"
+        "no suitable node (1 node with an older release that does not support privileged, runtime)"
     )
 
 
 def test_port_with_host_ip_needs_a_node_that_supports_it() -> None:
     port = PortConfig(target_port=80, published_port=8080, publish_mode="host", host_ip="127.0.0.1")
-    assert rejection_reason(load(fields=list(CONTAINER_EXTENSIONS)), (port,)).endswith("does not know port.host_ip)")
+    assert rejection_reason(load(fields=list(CONTAINER_EXTENSIONS)), (port,)).endswith("does not support port.host_ip)")
     assert rejection_reason(load(fields=SUPPORTED_FEATURES), (port,)) == ""
 
 

@@ -23,28 +23,36 @@ def load(name: str, cpus: int, memory: int, state: str = "ready") -> NodeLoad:
 @pytest.mark.parametrize(
     ("reserved", "placement", "reason"),
     [
-        (Reservation(memory_bytes=900 * GB), None, "memory: wants 900GiB, at most 22GiB free"),
-        (Reservation(nano_cpus=5 * 10**8, memory_bytes=30 * GB), None, "memory: wants 30GiB, at most 22GiB free"),
+        (Reservation(memory_bytes=900 * GB), None, "insufficient memory: 900GiB requested, at most 22GiB available"),
+        (
+            Reservation(nano_cpus=5 * 10**8, memory_bytes=30 * GB),
+            None,
+            "insufficient memory: 30GiB requested, at most 22GiB available",
+        ),
         (
             Reservation(nano_cpus=64 * 10**9, memory_bytes=64 * GB),
             None,
-            "CPUs: wants 64, at most 16 free; memory: wants 64GiB, at most 22GiB free",
+            "insufficient CPUs: 64 requested, at most 16 available; insufficient memory: 64GiB requested, at most 22GiB available",
         ),
         (
             Reservation(nano_cpus=8 * 10**9, memory_bytes=16 * GB),
             None,
-            "no node has all of it free: CPUs 8, memory 16GiB",
+            "no single node has all requested resources available: CPUs 8, memory 16GiB",
         ),
         (
             Reservation(memory_bytes=900 * GB),
             Placement(constraints=["node.id == a", "node.role==worker"]),
-            "memory: wants 900GiB, at most 22GiB free; 1 node without node.id == a",
+            "insufficient memory: 900GiB requested, at most 22GiB available; constraint node.id == a not satisfied on 1 node",
         ),
-        (None, Placement(constraints=["node.id != a", "node.id != b"]), "no node has node.id != a and node.id != b"),
+        (
+            None,
+            Placement(constraints=["node.id != a", "node.id != b"]),
+            "no node satisfies node.id != a and node.id != b",
+        ),
         (
             None,
             Placement(platforms=[Platform(architecture="aarch64", os="linux")]),
-            "the image is for linux/arm64, and 2 nodes for linux/amd64",
+            "unsupported platform linux/amd64 on 2 nodes: the image requires linux/arm64",
         ),
     ],
 )
@@ -68,10 +76,7 @@ def test_node_at_the_per_network_task_limit_is_unsuitable(monkeypatch: pytest.Mo
         assert verdicts.fits(node)
         node.add_task(task, Reservation())
     assert not verdicts.fits(node)
-    assert (
-        verdicts.reason
-        == "no suitable node (1 node with 2 tasks on one of its networks, the most that a node can have)"
-    )
+    assert verdicts.reason == "no suitable node (limit of 2 tasks per network reached on 1 node)"
     for other in (replace(place, network_id="m"), replace(place, addresses=[])):  # no address, as on the host network
         assert FilterPipeline(task_filters(Task(id="o", networks_attachments=(other,)), spec), ()).fits(node)
 

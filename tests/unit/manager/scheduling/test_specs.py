@@ -51,7 +51,7 @@ def test_changing_host_ports_increments_the_version() -> None:
 def test_unused_templates_are_pruned() -> None:
     kept = prune_past_templates(service(spec("a"), spec("b"), spec("c")), {2, 3})
     assert set(kept.past_templates) == {2}
-    assert image(template_at_version(kept, 1)) == "c", "the present one stands in for what is not known any more"
+    assert image(template_at_version(kept, 1)) == "c", "a pruned version must fall back to the current template"
 
 
 def test_spec_change_records_the_preceding_object_version() -> None:
@@ -70,7 +70,9 @@ def test_secret_change_keeps_the_version_if_tasks_reload_in_place() -> None:
     renewed = apply_service_spec(first, spec_with_secret("2"), in_place=True)
     assert (renewed.spec_version.index, renewed.past_templates) == (1, {})
     assert template_at_version(renewed, 1) == spec_with_secret("2").task_template
-    assert apply_service_spec(first, spec_with_secret("2")).spec_version.index == 2, "a node does not know it"
+    assert apply_service_spec(first, spec_with_secret("2")).spec_version.index == 2, (
+        "tasks must be replaced if a node lacks support for in-place updates"
+    )
     assert apply_service_spec(first, spec_with_secret("2", "b"), in_place=True).spec_version.index == 2
     silent = service(spec_with_secret("1", signal=""))
     assert apply_service_spec(silent, spec_with_secret("2", signal=""), in_place=True).spec_version.index == 2

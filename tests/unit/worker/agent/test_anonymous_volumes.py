@@ -115,12 +115,12 @@ async def test_successor_inherits_volume_and_also_files_if_spec_is_unchanged(nod
     node.end("a")
     assert node.run("b") == (volume, "a")
     node.end("b")
-    assert node.run("c", level=2) == (volume, ""), "another container: its own files begin anew"
+    assert node.run("c", level=2) == (volume, ""), "a changed spec must not inherit the writable layer"
     for id in ("a", "b"):
         await node.remove(id)
     node.end("c")
     await node.remove("c")
-    assert node.run("d", level=3) == (volume, ""), "also where no container is left"
+    assert node.run("d", level=3) == (volume, ""), "the volume must be inherited even if no container remains"
 
 
 async def test_concurrent_tasks_in_a_slot_share_no_volume_or_files(node: FakeNode) -> None:
@@ -129,7 +129,7 @@ async def test_concurrent_tasks_in_a_slot_share_no_volume_or_files(node: FakeNod
     assert (second != first, files) == (True, "")
     node.end("b")
     await node.remove("b")
-    assert [*node.volumes.there] == [first], "it never took the place of the first"
+    assert [*node.volumes.there] == [first], "the second volume never replaced the first"
     third, _ = node.run("c", level=2)
     node.end("a")
     node.end("c")

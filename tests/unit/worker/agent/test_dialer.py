@@ -25,7 +25,7 @@ class FakeLink:
 
 
 class FakeManagers:
-    """Fake managers. `behaviour[address]` is the seconds until the Welcome, or an error to raise immediately."""
+    """Fake managers. `behavior[address]` is the seconds until the Welcome, or an error to raise immediately."""
 
     def __init__(self, **behaviour: float | Exception) -> None:
         self.behaviour = {LOCAL_MANAGER: Unavailable("no manager here"), **{f"{k}:1": v for k, v in behaviour.items()}}

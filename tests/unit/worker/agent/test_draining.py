@@ -35,7 +35,7 @@ async def test_stop_waits_for_the_managers_drain_confirmation() -> None:
     assert (manager.asked, [stop.done() for stop in stops]) == ([1], [False] * 3)
     made.receive(wire.Drained(id=1))
     await settle()
-    assert manager.asked == [1, 2], "those that came after the first question are the second one together"
+    assert manager.asked == [1, 2], "stops that arrive after the first request must share the second"
     made.receive(wire.Drained(id=2))
     await asyncio.gather(*stops)
 
@@ -53,7 +53,7 @@ async def test_drain_request_is_resent_on_the_next_session() -> None:
     assert other.asked == [2]
     made.receive(wire.Drained(id=1))
     await settle()
-    assert not stop.done(), "that was the answer to the first question"
+    assert not stop.done(), "a response to the first request must not complete the second"
     made.receive(wire.Drained(id=2))
     await stop
 

@@ -92,13 +92,13 @@ async def _wait(event: asyncio.Event) -> None:
 
 
 async def test_actions_bind_task_and_service_to_the_log_context() -> None:
-    class Told(FakeHost):
+    class ContextRecordingHost(FakeHost):
         async def start(self, task_id: str) -> ObservedContainer:
             seen.append(get_contextvars())
             return await super().start(task_id)
 
     seen: list[dict[str, object]] = []
-    host, done = Told(), []
+    host, done = ContextRecordingHost(), []
     measures = SessionMetrics()
     assigned = Assignments(tasks={"t1": task("t1")})
     async with asyncio.TaskGroup() as group:

@@ -17,7 +17,7 @@ DIGEST = f"app@sha256:{'0' * 64}"
 
 
 def pulled_images(image: str, policy: str, *here: str, confined: bool = False) -> list[str]:
-    """Return the images that are pulled for a task on a node that already has the images in `here`."""
+    """Return the images that are pulled for a task on a node that already has the given local images."""
     pulled: list[str] = []
 
     def find(name: str) -> None:
@@ -37,7 +37,7 @@ def test_local_image_is_used_unless_the_policy_is_always() -> None:
     assert pulled_images("app:1", "") == pulled_images("app:1", "missing") == ["app:1"]
     assert pulled_images("app:1", "", "app:1") == pulled_images("app:1", "never", "app:1") == []
     assert pulled_images("app:1", "always", "app:1") == ["app:1"]
-    assert pulled_images(DIGEST, "always", DIGEST) == [], "a digest is always the same image"
+    assert pulled_images(DIGEST, "always", DIGEST) == [], "a digest always identifies the same image"
 
 
 def test_policy_never_fails_if_the_image_is_missing() -> None:

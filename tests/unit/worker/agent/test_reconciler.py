@@ -35,7 +35,7 @@ class ReconcilerHarness:
         if confirmed:
             self._took(self.reconciler.drop_orphans(NOW))
 
-    def see(self, id: str, container: ObservedContainer | None) -> None:
+    def observe(self, id: str, container: ObservedContainer | None) -> None:
         self._took(self.reconciler.observe(id, container, NOW))
 
     def run(
@@ -75,10 +75,13 @@ def test_task_stopped_by_its_node_is_reported_as_shutdown() -> None:
     for exit_code in (0, 143):
         world = ReconcilerHarness()
         world.up()
-        world.see(
-            "t1", observed_container(phase=ContainerPhase.EXITED, exit_code=exit_code, ended="no manager is heard")
+        world.observe(
+            "t1",
+            observed_container(
+                phase=ContainerPhase.EXITED, exit_code=exit_code, fencing_reason="managers are unreachable"
+            ),
         )
-        assert (world.states["t1"][-1], world.errors["t1"]) == (S.SHUTDOWN, "no manager is heard")
+        assert (world.states["t1"][-1], world.errors["t1"]) == (S.SHUTDOWN, "managers are unreachable")
 
 
 def test_desired_ready_prepares_the_container_without_starting_it() -> None:
@@ -102,7 +105,7 @@ def test_desired_ready_prepares_the_container_without_starting_it() -> None:
 def test_the_exit_code_decides_how_a_task_ends(code: int, oom: bool, state: TaskState, error: str) -> None:
     world = ReconcilerHarness()
     world.up()
-    world.see("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=code, oom_killed=oom))
+    world.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=code, oom_killed=oom))
     assert world.states["t1"][-1] is state
     assert world.errors["t1"] == error
     assert world.open == []
@@ -168,7 +171,7 @@ def test_running_waits_for_health() -> None:
     world = ReconcilerHarness()
     world.up(health="starting")
     assert world.states["t1"][-1] is S.STARTING
-    world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="healthy"))
+    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="healthy"))
     assert world.states["t1"][-1] is S.RUNNING
 
 
@@ -176,7 +179,7 @@ def test_running_waits_for_health() -> None:
 def test_an_unhealthy_container_is_stopped_and_its_task_fails(before: str) -> None:
     world = ReconcilerHarness()
     world.up(health=before)
-    world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy"))
+    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy"))
     world.run(ActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=143))
     assert world.states["t1"][-1] is S.FAILED
     assert world.errors["t1"] == "task: non-zero exit (143): unhealthy container"
@@ -187,13 +190,15 @@ def test_unhealthy_container_keeps_running_with_on_unhealthy_continue(before: st
     """The task reports the failing check, clears it on recovery, and ends according to the exit code."""
     world = ReconcilerHarness()
     world.up(task(on_unhealthy=CONTINUE), health=before)
-    world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy", exit_message="no curl"))
+    world.observe(
+        "t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy", exit_message="no curl")
+    )
     assert (world.kinds, world.states["t1"][-1]) == ([], S.RUNNING)
     assert world.errors["t1"] == "unhealthy container: no curl"
-    world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="healthy"))
+    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="healthy"))
     assert world.errors["t1"] == ""
-    world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy"))
-    world.see("t1", observed_container(phase=ContainerPhase.EXITED, health="unhealthy"))
+    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=7, health="unhealthy"))
+    world.observe("t1", observed_container(phase=ContainerPhase.EXITED, health="unhealthy"))
     assert world.states["t1"][-1] is S.COMPLETE
 
 
@@ -201,7 +206,7 @@ def test_in_place_restart_keeps_the_task_running() -> None:
     world = ReconcilerHarness()
     world.up(health="healthy")
     for health, pid, message in (("starting", 7, RESTARTING_MESSAGE), ("healthy", 8, "started")):
-        world.see("t1", observed_container(phase=ContainerPhase.RUNNING, pid=pid, health=health))
+        world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, pid=pid, health=health))
         status = world.reconciler.unreported_statuses()["t1"]
         assert (status.state, status.healthy, status.message, status.err) == (
             S.RUNNING,
@@ -218,7 +223,7 @@ def test_health_change_during_start_is_not_lost() -> None:
     world = ReconcilerHarness()
     world.assign(task())
     world.run(ActionKind.PREPARE, observed_container())
-    world.see("t1", observed_container(phase=ContainerPhase.RUNNING, health="healthy"))
+    world.observe("t1", observed_container(phase=ContainerPhase.RUNNING, health="healthy"))
     world.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING, health="starting"))
     assert world.states["t1"][-1] is S.RUNNING
 
@@ -227,7 +232,7 @@ def test_exit_during_start_is_not_lost() -> None:
     world = ReconcilerHarness()
     world.assign(task())
     world.run(ActionKind.PREPARE, observed_container())
-    world.see("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=3))
+    world.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=3))
     world.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
     assert world.states["t1"][-1] is S.FAILED
     assert world.open == []
@@ -237,7 +242,7 @@ def test_start_error_after_exit_is_ignored() -> None:
     world = ReconcilerHarness()
     world.assign(task())
     world.run(ActionKind.PREPARE, observed_container())
-    world.see("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=0))
+    world.observe("t1", observed_container(phase=ContainerPhase.EXITED, exit_code=0))
     world.run(ActionKind.START, error="no such process")
     assert world.states["t1"][-1] is S.COMPLETE
 
@@ -245,7 +250,7 @@ def test_start_error_after_exit_is_ignored() -> None:
 def test_container_observed_during_prepare_is_ignored() -> None:
     world = ReconcilerHarness()
     world.assign(task())
-    world.see("t1", observed_container())
+    world.observe("t1", observed_container())
     world.run(ActionKind.PREPARE, error="no space")
     assert world.states["t1"] == [S.PREPARING, S.REJECTED]
     assert world.reconciler.started_container_id("t1") is None
@@ -254,9 +259,9 @@ def test_container_observed_during_prepare_is_ignored() -> None:
 def test_externally_removed_container_fails_its_task() -> None:
     world = ReconcilerHarness()
     world.up()
-    world.see("t1", None)
+    world.observe("t1", None)
     assert world.states["t1"][-1] is S.FAILED
-    assert world.errors["t1"] == "the task's container is gone"
+    assert world.errors["t1"] == "the task's container no longer exists"
 
 
 @pytest.mark.parametrize("told", [S.ASSIGNED, S.RUNNING])
@@ -355,8 +360,8 @@ PHASES = st.sampled_from([None, *ContainerPhase])
 EVENTS = st.lists(
     st.one_of(
         st.tuples(st.just("assign"), st.dictionaries(st.sampled_from(IDS), st.sampled_from([S.READY, S.RUNNING, S.SHUTDOWN, S.REMOVE]))),
-        st.tuples(st.just("done"), st.sampled_from(IDS), st.booleans()),
-        st.tuples(st.just("see"), st.sampled_from(IDS), PHASES, st.sampled_from(["", "starting", "healthy", "unhealthy"])),
+        st.tuples(st.just("finish_action"), st.sampled_from(IDS), st.booleans()),
+        st.tuples(st.just("observe"), st.sampled_from(IDS), PHASES, st.sampled_from(["", "starting", "healthy", "unhealthy"])),
     ),
     max_size=30,
 )  # fmt: skip
@@ -375,10 +380,10 @@ class Simulation:
         self.reconciler.validate()
         for action in actions:
             assert action.task_id in self.reconciler
-            assert action.task_id not in self.open, "two actions of one task at once"
+            assert action.task_id not in self.open, "two concurrent actions for one task"
             self.open[action.task_id] = action
         for id, status in self.reconciler.take_changes().items():
-            assert status.state.order >= self.order.get(id, 0), "a state went backwards"
+            assert status.state.order >= self.order.get(id, 0), "a task state regressed"
             self.order[id] = status.state.order
 
     def assign(self, desired: dict[str, TaskState]) -> None:
@@ -391,13 +396,13 @@ class Simulation:
             if id not in self.reconciler:
                 self.order.pop(id, None)
 
-    def done(self, id: str, works: bool) -> None:
+    def finish_action(self, id: str, works: bool) -> None:
         if (action := self.open.pop(id, None)) is None:
             return
         works = works or action.kind in (ActionKind.STOP, ActionKind.REMOVE)
         if works:
             self.obey(action)
-        error = "" if works else "it broke"
+        error = "" if works else "action failed"
         self.took(
             self.reconciler.finish_action(
                 ActionResult(action=action, observed=self.containers.get(id) if works else None, error=error), NOW
@@ -417,7 +422,7 @@ class Simulation:
             if self.containers[id].phase is not ContainerPhase.EXITED:
                 self.containers[id] = observed_container(id, phase)
 
-    def see(self, id: str, phase: ContainerPhase | None, health: str) -> None:
+    def observe(self, id: str, phase: ContainerPhase | None, health: str) -> None:
         before = self.containers.get(id)
         if before is None or (
             phase is not None and list(ContainerPhase).index(phase) < list(ContainerPhase).index(before.phase)
@@ -432,7 +437,7 @@ class Simulation:
     def settle(self) -> None:
         for _ in range(20):
             for id in list(self.open):
-                self.done(id, True)
+                self.finish_action(id, True)
 
 
 @settings(deadline=None)
@@ -471,7 +476,7 @@ def test_running_task_with_on_change_gets_its_files_updated() -> None:
     world.run(ActionKind.START, observed_container(phase=ContainerPhase.RUNNING))
     assert world.open == []
     world.assign(task_with_secret("2"))
-    assert world.open == [], "what the secret holds did not come yet"
+    assert world.open == [], "the new secret has not arrived yet"
     world.assign(task_with_secret("2"), secrets={"2": object()})
     world.assign(task_with_secret("3"), secrets={"3": object()})
     world.run(ActionKind.RENEW, observed_container(phase=ContainerPhase.RUNNING))
@@ -480,9 +485,9 @@ def test_running_task_with_on_change_gets_its_files_updated() -> None:
 
     again = ReconcilerHarness({"t1": observed_container(phase=ContainerPhase.RUNNING)})
     again.assign(task_with_secret("3"), secrets={"3": object()})
-    assert again.kinds == [ActionKind.RENEW], "nobody knows what the files held when the daemon ended"
+    assert again.kinds == [ActionKind.RENEW], "the file contents are unknown after a daemon restart"
     again.run(ActionKind.RENEW, error="no space")
-    assert (again.errors["t1"], again.kinds) == ("renewing secrets and configs failed: no space", [ActionKind.STOP])
+    assert (again.errors["t1"], again.kinds) == ("updating secrets and configs failed: no space", [ActionKind.STOP])
 
 
 def test_terminated_task_releases_its_networks() -> None:

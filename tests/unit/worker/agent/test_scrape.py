@@ -72,14 +72,14 @@ def fake_engine(*, running: bool = True) -> Any:
         ("/length", "", 12.5),
         ("/metrics", "jobs", 7.0),
         ("/metrics", 'jobs{a="b"}', 3.0),
-        ("/metrics", "tasks", "it has no metric tasks"),
-        ("/words", "", "'a few' is no number"),
-        ("/less", "", "-1 is no number of anything"),
-        ("/nan", "", "nan is no number of anything"),
-        ("/broken", "", "it answers with status 500"),
-        ("/moved", "", "it answers with status 302"),
-        ("/endless", "", "its answer has more than 1000 bytes"),
-        ("/late", "", "no answer within 0.2 seconds"),
+        ("/metrics", "tasks", "metric tasks not found in the response"),
+        ("/words", "", "'a few' is not a number"),
+        ("/less", "", "-1 is not a finite, non-negative number"),
+        ("/nan", "", "nan is not a finite, non-negative number"),
+        ("/broken", "", "unexpected HTTP status 500"),
+        ("/moved", "", "unexpected HTTP status 302"),
+        ("/endless", "", "the response exceeds 1000 bytes"),
+        ("/late", "", "timed out after 0.2 seconds"),
     ],
 )
 async def test_scrape_returns_a_number_or_an_error_message(
@@ -97,10 +97,10 @@ async def test_scrape_reports_why_the_target_is_unreachable(port: int) -> None:
     elsewhere = MetricRequest(task="t", url=url, networks=["other"])
     assert (
         await scrape.scrape_metric(fake_engine(), elsewhere)
-        == "queue is no name of a running task on the service's networks"
+        == "queue does not resolve to a running task on the service's networks"
     )
     request = MetricRequest(task="t", url=url, networks=["work"])
-    assert await scrape.scrape_metric(fake_engine(running=False), request) == "no task runs that could ask"
+    assert await scrape.scrape_metric(fake_engine(running=False), request) == "no running task to send the request from"
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         url = f"http://localhost:{taken.getsockname()[1]}/"

@@ -25,9 +25,9 @@ def assignments(*networks: str) -> Assignments:
 
 
 class FakeClusterNetworks:
-    """Fake cluster networking whose `program` blocks until `open` is set.
+    """Fake cluster networking whose `set_endpoints` blocks until `unblocked` is set.
 
-    Networks in `broken` fail to be created, and at most `room` networks can exist.
+    Networks in `broken` fail to be created, and at most `capacity` networks can exist.
     """
 
     preserves_client_ip = True
@@ -35,8 +35,8 @@ class FakeClusterNetworks:
     proxy_error = ""
     raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
-    def __init__(self, room: int = 9) -> None:
-        self.room = room
+    def __init__(self, capacity: int = 9) -> None:
+        self.capacity = capacity
         self.open = asyncio.Event()
         self.open.set()
         self.broken: set[str] = set()
@@ -53,8 +53,8 @@ class FakeClusterNetworks:
         return []
 
     async def ensure_network(self, network: Network, *, wait: bool = False) -> None:
-        if network.id in self.broken or (network.id not in self.known and len(self.known) >= self.room):
-            raise Conflict("its subnet is in use")
+        if network.id in self.broken or (network.id not in self.known and len(self.known) >= self.capacity):
+            raise Conflict("subnet is already in use")
         if network.id not in self.known:
             self.known.append(network.id)
 
@@ -134,7 +134,7 @@ async def test_network_is_removed_once_unused() -> None:
 
 
 async def test_unused_network_is_removed_to_make_way_for_a_new_one() -> None:
-    networks = FakeClusterNetworks(room=1)
+    networks = FakeClusterNetworks(capacity=1)
     async with asyncio.TaskGroup() as group:
         followed = ServiceNetworks(networks, set)
         running = group.create_task(followed.run())

@@ -128,7 +128,9 @@ async def test_task_waits_only_for_volumes_with_a_placement(world: VolumeHarness
 async def test_lost_volume_is_not_recreated_while_replicas_exist(world: VolumeHarness) -> None:
     world.made.set_desired(Assignments(homes={"home": make_placement(states={"b": VolumeState(epoch=1)})}))
     world.copies.told["data"] = VolumeState()
-    with pytest.raises(Unavailable, match="volume data is not here any more: a copy takes its place soon"):
+    with pytest.raises(
+        Unavailable, match="the data of volume data no longer exists on this node: waiting for failover to a replica"
+    ):
         await world.made.ensure_ready(task(), ["data"])
 
 
@@ -151,13 +153,13 @@ async def test_task_waits_for_its_predecessor_until_either_stops(world: VolumeHa
             world.made.set_desired(assigned)
             for _ in range(10):
                 await asyncio.sleep(0)
-    assert not waiting.done(), "neither a restart nor other news end the wait"
+    assert not waiting.done(), "neither a restart nor a new assignment may end the wait"
     if first == "old":
         old.set_state(status="exited")
         await asyncio.wait_for(waiting, 60)
     else:
         world.made.set_desired(replace(assigned, tasks={}))
-        with pytest.raises(Unavailable, match="it was ended while it waited"):
+        with pytest.raises(Unavailable, match="the task was shut down while waiting"):
             await asyncio.wait_for(waiting, 60)
 
 
@@ -188,11 +190,11 @@ async def test_volume_states_include_backup_status(world: VolumeHarness) -> None
 
     at = datetime(2026, 5, 1, tzinfo=UTC)
     world.copies.told = {"data": VolumeState(epoch=1)}
-    world.saved = {"data": VolumeState(backed_up_at=at, error="backup: the line is cut")}
+    world.saved = {"data": VolumeState(backed_up_at=at, error="backup: connection lost")}
     async with background_tasks(world.made.serve(send)):
         await eventually(lambda: bool(sent))
     assert sent == [
-        VolumeStates(states={"data": VolumeState(epoch=1, backed_up_at=at, error="backup: the line is cut")})
+        VolumeStates(states={"data": VolumeState(epoch=1, backed_up_at=at, error="backup: connection lost")})
     ]
 
 
@@ -212,7 +214,9 @@ async def test_volume_is_handed_over_once_no_container_uses_it(
     container = world.run_with_it("web")
     async with background_tasks(world.made.run()), background_tasks(world.made.serve(send)):
         world.made.set_desired(Assignments(homes={"home": make_placement(move_target="b", closed=True, close_count=4)}))
-        await eventually(lambda: bool(sent) and "container web uses the volume" in sent[-1].states["data"].error)
+        await eventually(
+            lambda: bool(sent) and "the volume is in use by container web" in sent[-1].states["data"].error
+        )
         assert world.copies.sent == []
         container.is_alive = False
         await eventually(lambda: sent[-1].states["data"].handoff_count == 4)

@@ -100,7 +100,9 @@ async def test_volume_removal_is_retried_until_the_volume_is_unused(monkeypatch:
     running = asyncio.create_task(made.run())
     made.set_desired(wishes)
     await eventually(lambda: set(made.completed_ids) == {"free", "other", "new", "never"})
-    assert set(kept.volumes) == {"used", "other", "new"}, "another stack's stays, and one that was made since"
+    assert set(kept.volumes) == {"used", "other", "new"}, (
+        "volumes of another stack, and those created after the request, must be kept"
+    )
     kept.used.clear()
     await eventually(lambda: "used" in made.completed_ids)
     made.set_desired({})

@@ -99,6 +99,6 @@ async def test_client_disconnect_ends_session(tmp_path: Path) -> None:
 
 
 async def test_client_that_does_not_read_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("worker.runtime.spool.Spool.__init__.__kwdefaults__", {"memory": 10, "limit": 100})
+    monkeypatch.setattr("worker.runtime.spool.Spool.__init__.__kwdefaults__", {"max_memory": 10, "max_backlog": 100})
     pieces = [(1, b"x" * 10) for _ in range(20)]
     assert await attach(FakeClient(slow=True), FakeProcess(*pieces, stays=True), tmp_path) is AttachOutcome.SLOW

@@ -50,11 +50,11 @@ def test_only_mutating_and_sensitive_requests_are_audited(method: str, path: str
 
 class FakeLogQueue:
     def __init__(self) -> None:
-        self.found: list[dict[str, Any]] = []
+        self.entries: list[dict[str, Any]] = []
 
     def put(self, line: bytes) -> None:
         assert line.endswith(b"}\n")
-        self.found.append(msgspec.json.decode(line))
+        self.entries.append(msgspec.json.decode(line))
 
 
 @web.middleware
@@ -65,7 +65,7 @@ async def _identify_caller(request: web.Request, handler: Handler) -> web.Stream
 
 async def _serve(request: web.Request) -> web.Response:
     if "forbidden" in request.path:
-        raise Forbidden("you may not")
+        raise Forbidden("permission denied")
     return http.empty_response()
 
 
@@ -77,7 +77,7 @@ async def audit_entries(method: str, path: str) -> list[dict[str, Any]]:
     app.middlewares.insert(0, AuditLog(lines, member).record_request)
     app.router.add_route("*", "/{path:.*}", _serve)
     async with TestClient(TestServer(app)) as client, client.request(method, path, data="password"):
-        return list(lines.found)
+        return list(lines.entries)
 
 
 async def test_entry_records_caller_request_and_status() -> None:

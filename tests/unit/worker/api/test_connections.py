@@ -43,7 +43,7 @@ async def test_connection_over_the_limit_gets_503(tmp_path: Path) -> None:
     async def status(one: aiohttp.ClientSession) -> int:
         async with one.get("/_ping") as answer:
             if answer.status == 503:
-                assert "2 connections are open" in (await answer.json())["message"]
+                assert "too many open connections (limit 2)" in (await answer.json())["message"]
             return answer.status
 
     async with serve_api(tmp_path / "api", ping) as app, client() as first, client() as third:

@@ -12,7 +12,7 @@ from worker.api.registries import with_error_line
 
 @pytest.mark.parametrize(
     ("error", "words"),
-    [(NotFound("no such layer"), "no such layer"), (OSError(errno.ENOSPC, "full", "/x"), "no space left on the disk")],
+    [(NotFound("no such layer"), "no such layer"), (OSError(errno.ENOSPC, "full", "/x"), "no space left on device")],
 )
 async def test_late_error_is_appended_to_stream_as_json(error: Exception, words: str) -> None:
     async def steps() -> AsyncIterator[bytes]:

@@ -45,7 +45,7 @@ async def test_only_admins_can_pass_custom_ps_args(role: str, monkeypatch: pytes
 
     caller.set_caller(Caller("vera", role, ("shop",)))
     for arguments in ("eww", "-ef+e", "auxe", "-o+pid,environ"):
-        with pytest.raises(Forbidden, match="only admins choose"):
+        with pytest.raises(Forbidden, match="only admins are allowed to pass custom ps arguments"):
             await request_top(arguments)
     for arguments in ("", "-ef", "aux"):
         assert b"4711" in (await request_top(arguments)).body

@@ -198,5 +198,5 @@ def test_options_newer_than_the_api_version_are_rejected(
     parsed = parse_object({"Mounts": [host] if host else []}, HostConfig)
     networking = NetworkingConfig(endpoints_config=dict.fromkeys(networks))
     check_version_support({API_VERSION_KEY: since}, parsed, networking)  # type: ignore[arg-type]
-    with pytest.raises(InvalidArgument, match=r"needs API v1\.4"):
+    with pytest.raises(InvalidArgument, match=r"(needs|requires) API v1\.4"):
         check_version_support({API_VERSION_KEY: (1, since[1] - 1)}, parsed, networking)  # type: ignore[arg-type]

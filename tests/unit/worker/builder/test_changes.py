@@ -47,14 +47,14 @@ def test_change_is_applied_to_config(change: str, expected: dict[str, Any]) -> N
     [
         ("RUN true", "not a valid change command"),
         ("ENV A", "two arguments"),
-        ("ENV A='x", "single quote is missing"),
+        ("ENV A='x", "missing closing single quote"),
         ("LABEL a=1 b", "can't find ="),
         ("EXPOSE http", "invalid containerPort"),
         ("EXPOSE 70000", "1-65535"),
         ("EXPOSE 80/icmp", "invalid containerPort"),
         ("STOPSIGNAL no!", "signal"),
         ("HEALTHCHECK --every=1s CMD x", "unknown flag"),
-        ("HEALTHCHECK --interval=soon CMD x", "no duration"),
+        ("HEALTHCHECK --interval=soon CMD x", "must be a duration"),
         ("HEALTHCHECK true", "try CMD"),
     ],
 )

@@ -12,5 +12,5 @@ def test_utf16_dockerfile_is_decoded_and_binary_file_is_rejected(tmp_path: Path)
     (tmp_path / "Dockerfile").write_text("FROM busybox\r\nENV A=\u00fc", encoding="utf-16", newline="")
     assert read_dockerfile(tmp_path, "Dockerfile") == "FROM busybox\nENV A=\u00fc"
     (tmp_path / "program").write_bytes(b"\x7fELF\x01\x00")
-    with pytest.raises(InvalidArgument, match="program cannot be read: line 1 holds a zero byte"):
+    with pytest.raises(InvalidArgument, match="failed to read program: not a text file: line 1 contains a NUL byte"):
         read_dockerfile(tmp_path, "program")

@@ -58,7 +58,7 @@ def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     port = free_port()
     served = ("--export-all", "--reuseaddr", "--listen=127.0.0.1", f"--port={port}", f"--base-path={tmp_path}")
     with subprocess.Popen(["git", "daemon", *served], start_new_session=True, stderr=subprocess.DEVNULL) as server:
-        until(lambda: _is_listening(port), "git's server listens")
+        until(lambda: _is_listening(port), "the git daemon to listen")
         yield f"git://127.0.0.1:{port}/public"
         server.terminate()
 
@@ -68,7 +68,7 @@ async def test_submodule_fetch_cannot_use_host_ssh_key(url: str, tmp_path: Path)
     own.mkdir()
     for command in fetch_commands(GitSource(url), own, "", full_history=True):
         run("env", *(f"{name}={value}" for name, value in user_git_environment().items()), *command)
-    assert (own / "sub" / "file").read_text() == "x", "a user has that key"
+    assert (own / "sub" / "file").read_text() == "x", "the user's own SSH key can fetch the submodule"
     others = tmp_path / "others"
     others.mkdir()
     with pytest.raises(InvalidArgument, match="transport 'ssh' not allowed"):
@@ -132,7 +132,7 @@ async def test_clone_authenticates_with_build_secret_or_url_credentials(
     app.router.add_get("/{path:.*}", record_request)
     async with TestServer(app) as server:
         url = str(server.make_url("/r.git")).replace("://", f"://{account}")
-        with pytest.raises(InvalidArgument, match="fetching http"):
+        with pytest.raises(InvalidArgument, match="failed to fetch http"):
             await clone_source(GitSource(url), tmp_path, StaticBuildClient(secrets))
     assert shown == {header}
     assert not [word for word in ("hush", "hu%40sh", "Bearer") for text in seen if word in text]
@@ -140,5 +140,5 @@ async def test_clone_authenticates_with_build_secret_or_url_credentials(
 
 @pytest.mark.parametrize("address", ["ssh://git@x.example/r", "git@x.example:r.git"])
 async def test_ssh_url_is_rejected_without_an_agent(address: str, tmp_path: Path) -> None:
-    with pytest.raises(Unsupported, match="the daemon has no key for"):
+    with pytest.raises(Unsupported, match="no SSH key available for"):
         await clone_source(GitSource(address), tmp_path)

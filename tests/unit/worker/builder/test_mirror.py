@@ -29,7 +29,7 @@ from worker.images.tar.extractor import ExtractOptions
 
 
 class FakeDaemon:
-    """Emulates the sync endpoint. `sent` holds the size of each request, and `meanwhile` is called before each 409 response."""
+    """Emulates the sync endpoint. `request_sizes` holds the size of each request, and `on_conflict` is called before each 409 response."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
@@ -97,7 +97,7 @@ def _unpack_archive(source: Path, into: Path) -> Path:
 def _wait_for_ctime_tick(source: Path) -> None:
     until(
         lambda: all(is_timestamp_reliable(path.lstat().st_ctime_ns, time.time_ns()) for path in source.rglob("*")),
-        "a tick",
+        "the ctime clock to tick",
     )
 
 
@@ -178,7 +178,7 @@ def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: Fa
     (other / "d/two").write_text("x" * 5000)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(*((daemon, "cut", 100) if fault == "cut" else (os, "pwrite", raise_enospc)))
-        with pytest.raises((InvalidArgument, OSError), match=r"before they were complete|full"):
+        with pytest.raises((InvalidArgument, OSError), match=r"before it was complete|full"):
             daemon.take(other)
     assert not [*daemon.folder.iterdir()]
     before.start_build(daemon, {}, {})  # type: ignore[arg-type]
@@ -191,7 +191,7 @@ def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: Fa
     [b"\0\0\0\x09cut", encode_record(b"short"), encode_record(b"\x10\x01"), encode_record(b"\x12\x02\x08\x01")],
 )
 def test_malformed_listing_is_rejected(daemon: FakeDaemon, client: str, listing: bytes) -> None:
-    with pytest.raises(InvalidArgument, match="cannot be read"):
+    with pytest.raises(InvalidArgument, match="invalid file listing from the client"):
         mirror.update(
             {"folder": str(daemon.folder), "client": client, "now": 0}, iter([encode_transfer_header(listing, ())])
         )

@@ -36,11 +36,11 @@ def test_stage_bases_and_dependencies_are_resolved() -> None:
 
 
 def test_stage_can_copy_only_from_earlier_stages() -> None:
-    with pytest.raises(InvalidArgument, match=r"line 2.*names no stage before"):
+    with pytest.raises(InvalidArgument, match=r"line 2.*must refer to an earlier stage"):
         plan("FROM scratch AS a\nCOPY --from=b /x /x\nFROM scratch AS b\n", "a")
-    with pytest.raises(InvalidArgument, match=r"line 2.*names no stage before"):
+    with pytest.raises(InvalidArgument, match=r"line 2.*must refer to an earlier stage"):
         plan("FROM scratch\nCOPY --from=1 /x /x\nFROM scratch\n")
-    with pytest.raises(InvalidArgument, match="names no stage before"):
+    with pytest.raises(InvalidArgument, match="must refer to an earlier stage"):
         plan("FROM scratch AS me\nCOPY --from=me /x /x\n")
 
 
@@ -59,9 +59,9 @@ def test_invalid_targets_and_from_lines_are_rejected() -> None:
         plan(target="nope")
     with pytest.raises(InvalidArgument, match="should not be blank"):
         plan("ARG NONE\nFROM $NONE\n")
-    with pytest.raises(InvalidArgument, match="'busybox:': an ARG before FROM has to give its variable a value"):
+    with pytest.raises(InvalidArgument, match="'busybox:': set its variable with an ARG before FROM"):
         plan("FROM busybox:$TAG\n")
-    with pytest.raises(InvalidArgument, match="stands before FROM"):
+    with pytest.raises(InvalidArgument, match="appears before FROM"):
         plan("RUN x\nFROM a\n")
     with pytest.raises(InvalidArgument, match="has no FROM"):
         plan("ARG a\n")

@@ -100,9 +100,9 @@ def test_expose_with_port_mapping_uses_container_port_and_warns() -> None:
 @pytest.mark.parametrize(
     ("line", "warning"),
     [
-        ('CMD ["a", b]', 'JSONArgsRecommended: ["a", b] is no list in JSON'),
+        ('CMD ["a", b]', 'JSONArgsRecommended: ["a", b] is not a valid JSON array'),
         ('ENTRYPOINT ["sh" "-c"]', "JSONArgsRecommended"),
-        ("ENV A = b", "LegacyKeyValueFormat: the value of A begins with '=': write A=VALUE"),
+        ("ENV A = b", "LegacyKeyValueFormat: the value of A starts with '=': use A=VALUE"),
         ('CMD ["a", "b"]', ""),
         ("CMD [ -f /x ] && cat /x", ""),
         ("ENV A b", ""),
@@ -116,15 +116,15 @@ def test_likely_syntax_mistakes_produce_warnings(line: str, warning: str) -> Non
 def test_variable_expansion_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each value is ten times as long as the previous one."""
     lines = ["ENV A0=" + "x" * 1000, *(f"ENV A{n + 1}={f'$A{n}' * 10}" for n in range(10))]
-    with pytest.raises(InvalidArgument, match="more than 1 MB"):
+    with pytest.raises(InvalidArgument, match="exceeds the limit of 1 MB"):
         apply_instructions("\n".join(lines))
     start = ["ENV A=" + "x" * 1000, f"ENV B={'$A' * 1000}"]
-    with pytest.raises(InvalidArgument, match="configuration has more than 4 MB"):
+    with pytest.raises(InvalidArgument, match="configuration exceeds the limit of 4 MB"):
         apply_instructions("\n".join([*start, *(f"ENV C{n}=$B" for n in range(9))]))
-    with pytest.raises(InvalidArgument, match="more than 1 MB"):
+    with pytest.raises(InvalidArgument, match="exceeds the limit of 1 MB"):
         apply_instructions("ENV A=" + "x" * 2000 + "\nENV B=${A//x/$A}")
     monkeypatch.setattr(expansion, "MAX_TOTAL_EXPANSION", 4 << 20)
-    with pytest.raises(InvalidArgument, match="more than 4 MB"):
+    with pytest.raises(InvalidArgument, match="exceeds the total limit of 4 MB"):
         apply_instructions("\n".join([*start, *(f"ARG C{n}=$B" for n in range(9))]))
 
 

@@ -17,7 +17,7 @@ class FakeStreams:
 
 
 class AttachOnlyRuntime:
-    """Fakes a runtime that supports only `attach`. The future `leaves` is canceled during the call."""
+    """Fakes a runtime that supports only `attach`. The future `to_cancel` is canceled during the call."""
 
     def __init__(self, leaves: Any = None) -> None:
         self.given: list[FakeStreams] = []

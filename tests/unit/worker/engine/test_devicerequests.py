@@ -133,9 +133,9 @@ def test_ignored_cdi_entries_are_reported(tmp_path: Path) -> None:
     (tmp_path / "torn.yaml").write_text(json.dumps({"kind": "v.com/z", "containerEdits": hooks}))
     found = discover_cdi_devices([str(tmp_path)])
     assert list(found.devices) == ["vendor.com/x=b", "v.com/y=c"]
-    words = ["devices[0].containerEdits.netDevices", "Invalid enum value 'atNoon'", "one.json and in "]
+    words = ["devices[0].containerEdits.netDevices", "Invalid enum value 'atNoon'", "one.json and "]
     assert all(any(word in note for note in found.warnings) for word in words)
-    with pytest.raises(InvalidArgument, match="neither counts"):
+    with pytest.raises(InvalidArgument, match="is ignored because both"):
         inject_devices(
             minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=a"])], [str(tmp_path)]
         )
@@ -146,7 +146,7 @@ def test_unresolvable_device_request_is_rejected(folders: list[str]) -> None:
         inject_devices(
             minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=back"])], folders
         )
-    with pytest.raises(InvalidArgument, match="no CDI file in /none describes a GPU"):
+    with pytest.raises(InvalidArgument, match="no CDI spec file in /none defines a GPU"):
         inject_devices(minimal_oci_config(), [DeviceRequest(count=-1, capabilities=[["gpu"]])], ["/none"])
     with pytest.raises(Unsupported, match=r'could not select device driver "" with capabilities: \[\[tpu\]\]'):
         check_device_requests([DeviceRequest(count=-1, capabilities=[["tpu"]])])

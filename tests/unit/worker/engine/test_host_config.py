@@ -115,7 +115,7 @@ def test_log_tag_template_is_expanded() -> None:
 @pytest.mark.parametrize("option", ["tag", "labels", "env-regex", "max-size"])
 def test_log_options_have_no_line_breaks(option: str) -> None:
     config = LogConfig(type="json-file", config={option: "a\nb"})
-    with pytest.raises(InvalidArgument, match="may not have line breaks"):
+    with pytest.raises(InvalidArgument, match="must not contain line breaks"):
         complete_log_config(config, Settings())
 
 
@@ -187,7 +187,7 @@ def test_host_access_requires_userns_host_when_remapping() -> None:
     for raw in ({"Privileged": True}, {"NetworkMode": "host"}, {"PidMode": "host"}):
         check_userns_compatible(parse_host_config(raw), Settings())
         check_userns_compatible(parse_host_config({**raw, "UsernsMode": "host"}), Settings(userns_remap="default"))
-        with pytest.raises(InvalidArgument, match="with --userns host it has the machine's users"):
+        with pytest.raises(InvalidArgument, match="pass --userns host to run the container in the host user namespace"):
             check_userns_compatible(parse_host_config(raw), Settings(userns_remap="default"))
 
 

@@ -59,7 +59,7 @@ def test_unsupported_host_options_are_rejected(raw: dict[str, Any]) -> None:
     [
         ({"DnsSearch": ["a\nnameserver 6.6.6.6"]}, "invalid DNS search domain"),
         ({"DnsOptions": ["ndots:1\r"]}, "invalid DNS option"),
-        ({"Dns": ["1.1.1.1\n"]}, "is not an IP address"),
+        ({"Dns": ["1.1.1.1\n"]}, "must be an IP address"),
         ({"ExtraHosts": ["a\u2028b:1.1.1.1"]}, "bad format for add-host"),
         ({"ExtraHosts": ["a"]}, "bad format for add-host"),
     ],
@@ -86,7 +86,7 @@ def test_endpoints_combine_requested_networks_and_network_mode() -> None:
     assert list(requested_endpoints(NetworkingConfig(), parse_container_config(), HostConfig(network_mode="host"))) == [
         "host"
     ]
-    with pytest.raises(InvalidArgument, match="joins no other network"):
+    with pytest.raises(InvalidArgument, match="cannot join other networks"):
         requested_endpoints(wishes, parse_container_config(), HostConfig(network_mode="host"))
     linked = NetworkingConfig(endpoints_config={"mine": EndpointSettings(links=["a:b:c"])})
     with pytest.raises(InvalidArgument, match="bad format for links"):
@@ -95,7 +95,7 @@ def test_endpoints_combine_requested_networks_and_network_mode() -> None:
 
 def test_unknown_healthcheck_type_is_ignored_with_warning() -> None:
     _, warnings = complete_host_config(parse_container_config(Healthcheck={"Test": ["true"]}), HostConfig(), Settings())
-    assert warnings == ["Unknown healthcheck type 'true' (expected 'CMD'): the container's health is not checked"]
+    assert warnings == ["Unknown healthcheck type 'true' (expected 'CMD'): the health check is disabled"]
 
 
 def test_static_ip_on_default_bridge_is_rejected() -> None:

@@ -46,7 +46,7 @@ def test_plain_passes_through() -> None:
 
 @pytest.mark.parametrize("name", ["gzip", "bzip2", "xz"])
 def test_truncated_is_refused(name: str) -> None:
-    with pytest.raises(InvalidArgument, match=f"the {name} data of the archive is damaged or truncated"):
+    with pytest.raises(InvalidArgument, match=f"invalid archive: {name} stream is corrupt or truncated"):
         unpack(COMPRESSORS[name](PLAIN)[:-10])
 
 

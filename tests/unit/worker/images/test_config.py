@@ -32,7 +32,7 @@ def test_nulls_and_foreign_fields_are_accepted() -> None:
         (b"{", "invalid image config"),
         (b"{}", "invalid image config"),
         (b'{"rootfs": {"diff_ids": "x"}}', "invalid image config"),
-        (b'{"rootfs": {"diff_ids": ["../../etc"]}}', "no sha256 digest"),
+        (b'{"rootfs": {"diff_ids": ["../../etc"]}}', "not a sha256 digest"),
         (b'{"os": "windows", "rootfs": {"diff_ids": []}}', "only linux"),
     ],
 )

@@ -45,9 +45,9 @@ def test_remove(root: int, tmp_path: Path) -> None:
     (tmp_path / "etc" / "folder" / "file").touch()
     remove_paths(root, ["/abs/folder", "up", "/etc/none", "/none/file", "/etc/file/below"])
     assert sorted(os.listdir(root)) == ["abs", "etc", "gone", "loop"]
-    assert os.listdir(tmp_path / "etc") == ["file"], "what a link leads to stays"
+    assert os.listdir(tmp_path / "etc") == ["file"], "the target of a symlink must not be removed"
     for whole in ("/", "etc/.", "etc/.."):
-        with pytest.raises(InvalidArgument, match="names no file"):
+        with pytest.raises(InvalidArgument, match="the path must end in a file or directory name"):
             remove_paths(root, [whole])
 
 

@@ -22,7 +22,7 @@ def encode_frames(pieces: list[bytes]) -> bytes:
 def test_framing_round_trips(pieces: list[bytes]) -> None:
     found = [*decode_frames(io.BytesIO(encode_frames(pieces)).read)]
     assert b"".join(found) == b"".join(pieces)
-    assert all(found), "readers take an empty piece for the end"
+    assert all(found), "readers treat an empty chunk as EOF"
 
 
 def test_runs_of_zeros_are_encoded_compactly() -> None:

@@ -11,8 +11,8 @@ from worker.images.tar.tarread import TarSource, read_entries
 @pytest.mark.parametrize(
     ("key", "value", "message"),
     [
-        (b"SCHILY.xattr.user.\xff", b"1", "extended attribute name that is not UTF-8"),
-        (b"mtime", b"nan", "no number for 'mtime'"),
+        (b"SCHILY.xattr.user.\xff", b"1", "extended attribute name is not valid UTF-8"),
+        (b"mtime", b"nan", "field 'mtime' is not a number"),
     ],
 )
 def test_malformed_pax_record_is_rejected(key: bytes, value: bytes, message: str) -> None:

@@ -13,7 +13,7 @@ from worker.images.tar.tarformat import DIRECTORY, FILE, TarEntry, encode_header
 
 class _NonIterableDirectories(dict[str, DirectoryInode]):
     def __iter__(self) -> Iterator[str]:
-        raise AssertionError("one more folder is no reason to look at all others")
+        raise AssertionError("adding a directory must not iterate over the existing ones")
 
 
 def _entry(name: str, kind: bytes) -> TarEntry:
@@ -34,5 +34,5 @@ def test_adding_a_directory_does_not_scan_existing_ones() -> None:
 def test_trailing_data_counts_toward_the_size_limit(tmp_path: Path) -> None:
     bomb = [encode_header(_entry("small", FILE)) + end_of_archive(), *[b"bomb" * 2000] * 100]
     assert write_erofs_image(iter(bomb), tmp_path / "image", ExtractOptions()).entries == 1
-    with pytest.raises(OSError, match="more space than is free"):
+    with pytest.raises(OSError, match="not enough free space"):
         write_erofs_image(iter(bomb), tmp_path / "another", ExtractOptions(max_bytes=100_000))

@@ -61,7 +61,7 @@ def test_external_address_is_kept_although_no_interface_has_it() -> None:
 @pytest.mark.parametrize(
     ("kind", "interfaces", "reason"),
     [
-        (ADDRESS_LOCAL, NEW, "set by --advertise-addr"),
+        (ADDRESS_LOCAL, NEW, "set with --advertise-addr"),
         (ADDRESS_AUTOMATIC, TWO_INTERFACES, "198.51.100.7 on eth1"),
         (ADDRESS_AUTOMATIC, {}, "could not find"),
         (ADDRESS_AUTOMATIC, IPV6_ONLY, "could not find"),
@@ -72,9 +72,9 @@ def test_manager_that_cannot_choose_an_address_reports_the_remedy(
 ) -> None:
     found = _check_address(_identity(kind), interfaces)
     assert found.identity == _identity(kind)
-    assert "the address 192.0.2.7, at which" in found.error
+    assert "advertised address 192.0.2.7 is no longer assigned" in found.error
     assert reason in found.error
-    assert "leave and join again" in found.error
+    assert "leave the swarm and rejoin" in found.error
 
 
 @pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL])
@@ -90,5 +90,5 @@ def test_worker_advertises_its_source_address_toward_the_managers(kind: str) -> 
 def test_cloned_manager_is_detected_and_keeps_the_old_address(kind: str) -> None:
     found = _check_address(_identity(kind), NEW, "n1")
     assert (found.is_clone, found.identity) == (True, _identity(kind))
-    assert "another machine is node n1 too" in found.error
+    assert "this host is a clone of node n1" in found.error
     assert not _check_address(_identity(kind), NEW, "n2").is_clone

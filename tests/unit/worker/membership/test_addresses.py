@@ -71,7 +71,7 @@ def test_flags_accept_addresses_or_interface_names(
             r"192.0.2.7 on eth0 and 198.51.100.7 on eth1\) - specify one with --advertise-addr",
         ),
         ("", "", "", {}, "could not find the system's IP address"),
-        ("eth9", "", "", ONE_INTERFACE, "--listen-addr: 'eth9' is neither an IP address nor an interface"),
+        ("eth9", "", "", ONE_INTERFACE, "--listen-addr: 'eth9' is not an IP address or a network interface"),
         ("", "a:b", "", ONE_INTERFACE, "invalid address 'a:b'"),
         ("", "a:99999", "", ONE_INTERFACE, "invalid address"),
         ("", "http://a:2377", "", ONE_INTERFACE, "invalid address 'http://a:2377'"),

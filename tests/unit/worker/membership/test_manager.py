@@ -17,7 +17,7 @@ async def test_closed_client_returns_defaults_or_raises_unavailable(tmp_path: Pa
     async with ManagerApi(Settings(state=tmp_path), membership) as manager:
         pass
     assert await manager.get("/shoal/v1/swarm-info", "nothing") == "nothing"
-    with pytest.raises(Unavailable, match="this daemon is stopping"):
+    with pytest.raises(Unavailable, match="the daemon is shutting down"):
         await manager.call("GET", "/swarm")
 
 
@@ -38,7 +38,7 @@ async def test_get_is_retried_after_a_dropped_connection_but_post_is_not(tmp_pat
         assert await manager.call("GET", "/swarm") == b"{}"
         assert asked == ["GET", "GET"]
         asked.clear()
-        with pytest.raises(Unavailable, match="does not answer"):
+        with pytest.raises(Unavailable, match="is not responding"):
             await manager.call("POST", "/swarm/update")
         assert asked == ["POST"]
     server.close()

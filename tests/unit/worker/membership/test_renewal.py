@@ -52,6 +52,6 @@ async def test_certificate_is_renewed_after_the_clock_jumps_forward(
         node = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, child)
         async with background_tasks(node.run()):
             await eventually(lambda: looks > 10)
-            assert node.identity.certificate == identity.certificate, "nothing is due yet"
+            assert node.identity.certificate == identity.certificate, "renewal is not due yet"
             ahead = 60 * 86400
             await eventually(lambda: node.identity.certificate != identity.certificate)

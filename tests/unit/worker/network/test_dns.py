@@ -101,7 +101,7 @@ def test_response_must_match_query_id_and_name() -> None:
     good = dns_wire.build_response(dns_wire.parse_query(asked), [], ttl=1, udp=True)
     assert dns_wire.is_response_to(asked, good)
     assert not dns_wire.is_response_to(asked, b"\0\0" + good[2:])
-    assert not dns_wire.is_response_to(asked, asked), "a question is no answer"
+    assert not dns_wire.is_response_to(asked, asked), "a query is not a response"
     other = dns_wire.build_response(dns_wire.parse_query(query("b.test")), [], ttl=1, udp=True)
     assert not dns_wire.is_response_to(asked, other)
 

@@ -24,7 +24,7 @@ async def test_sync_makes_a_round_trip_only_after_a_message_was_sent() -> None:
     assert not waiting.done()
     theirs.send(encode_frame({"tell": "synced", "number": found[1]["number"], "sums": {}}))
     await waiting
-    assert await line.sync() == {}, "and again there is nothing new"
+    assert await line.sync() == {}, "no message was sent since the last sync"
     theirs.close()
     await reading
     writing.cancel()

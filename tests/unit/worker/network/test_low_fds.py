@@ -15,7 +15,7 @@ def numbers() -> Iterator[LowFdPool]:
     """Yield a reserve of two low descriptors, with every other descriptor below the limit in use."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < FD_SETSIZE + 100:
-        pytest.skip("this machine does not allow so many open files")
+        pytest.skip("the hard limit on open files is too low")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, FD_SETSIZE + 100), hard))
     made, opened = LowFdPool(2), []
     while not opened or opened[-1] < FD_SETSIZE:
@@ -35,7 +35,7 @@ def test_context_gets_a_low_fd_however_many_files_are_open(numbers: LowFdPool) -
     for _ in range(5):
         made = [numbers.open(open_netfilter_socket, socket.socket.close) for _ in range(2)]
         assert all(one.fileno() == number < FD_SETSIZE for one, number in made)
-        with pytest.raises(OSError, match="no file number below 1024 is free"):
+        with pytest.raises(OSError, match="no free file descriptor below 1024"):
             numbers.open(open_netfilter_socket, socket.socket.close)
         for one, number in made:
             numbers.release(number, one.close)

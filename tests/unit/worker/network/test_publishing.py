@@ -14,18 +14,18 @@ class FakePortAllocator:
     """A fake port allocator that picks the lowest free port, starting at 40001 if none is requested."""
 
     def __init__(self) -> None:
-        self.held: set[int] = set()
+        self.reserved: set[int] = set()
 
     def reserve(self, protocol: str, addresses: Sequence[str], first: int, last: int) -> int:
         wanted = range(first, max(first, last) + 1) if first else range(40001, 40010)
-        free = [port for port in wanted if port not in self.held]
+        free = [port for port in wanted if port not in self.reserved]
         if not free:
             raise Conflict("port is already allocated")
-        self.held.add(free[0])
+        self.reserved.add(free[0])
         return free[0]
 
     def release(self, protocol: str, addresses: Sequence[str], port: int) -> None:
-        self.held.discard(port)
+        self.reserved.discard(port)
 
 
 def mapping(inside: int, first: int = 0, last: int = 0) -> PortMapping:
@@ -42,4 +42,4 @@ def test_port_conflict_releases_all_allocated_ports() -> None:
     ports: Any = FakePortAllocator()
     with pytest.raises(Conflict):
         PortPublisher(None, ports, None).reserve([mapping(80, 5), mapping(81, 5)], "")  # type: ignore[arg-type]
-    assert ports.held == set()
+    assert ports.reserved == set()

@@ -156,7 +156,7 @@ def test_tunnel_mtu_subtracts_wireguard_overhead() -> None:
     assert [device.mtu_for_underlay(1500, version) for version in (4, 6)] == [1440, 1420]
     assert device.mtu_for_underlay(9000, 4) == 8940
     assert device.mtu_for_underlay(1300, 4) == 1280, (
-        "IPv6 inside needs as much: the hosts' packets are cut into fragments then"
+        "IPv6 requires an MTU of at least 1280, even if the outer packets are fragmented"
     )
 
 
@@ -174,4 +174,6 @@ def test_leak_guard_drops_plaintext_vxlan_of_encrypted_networks() -> None:
             f'{word} "wg-shoal" ip6 saddr {keys.TUNNEL_PREFIX} ip6 daddr {keys.TUNNEL_PREFIX} udp dport'
         )
         assert lines[start + 2] == f'{word} "wg-shoal" drop'
-    assert "udp" not in leak_guard.table_script("shoal_wg", "wg-shoal", ()), "no network yet: nothing passes"
+    assert "udp" not in leak_guard.table_script("shoal_wg", "wg-shoal", ()), (
+        "without encrypted networks, no traffic is allowed"
+    )

@@ -53,7 +53,7 @@ def test_key_is_announced_acknowledged_activated_and_old_one_dropped() -> None:
     described = keys.public_info(announced, 51820)
     assert described == WireGuard(key=first.current.public, next_key=announced.next.public, port=51820)
     late = KEY_LIFETIME + 1000.0
-    assert keys.advance(announced, late, 0, make) == announced, "nobody has heard of it yet"
+    assert keys.advance(announced, late, 0, make) == announced, "the key has not been announced yet"
     assert keys.mark_announced(announced, WireGuard(key=first.current.public), late) == announced
     told = keys.mark_announced(announced, described, late)
     assert keys.next_due_time(told, 0) == late + ACTIVATION_DELAY
@@ -93,11 +93,11 @@ def test_new_session_restarts_the_grace_period() -> None:
 def test_rotation_request_is_applied_once() -> None:
     make = key_generator()
     first = keys.rotate(make_keyring(), 4, make)
-    assert (first.next, first.rotation_count) == (None, 4), "what was asked before this node was there is no news"
+    assert (first.next, first.rotation_count) == (None, 4), "a rotation requested before the node joined is ignored"
     asked = keys.rotate(first, 5, make)
     assert asked.next is not None
     assert keys.rotate(asked, 5, make) == asked
-    assert keys.rotate(asked, 6, make).next == asked.next, "one is on its way"
+    assert keys.rotate(asked, 6, make).next == asked.next, "a rotation is already in progress"
 
 
 def test_keys_are_created_lazily_without_losing_rotation_requests(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ SHOP = Site("shop.example.com", (ServicePool("s1", WebRoute(host="shop.example.c
 
 
 def plan(*sites: Site, **more: object) -> ProxyPlan:
-    made = {"servers": {site.name: ["s1.0", "s1.1"] for site in sites}, "plain": 1, "secure": 1}
+    made = {"servers": {site.name: ["s1.0", "s1.1"] for site in sites}, "http_sockets": 1, "tls_sockets": 1}
     return ProxyPlan(sites=sites, **{**made, **more})  # type: ignore[arg-type]
 
 
@@ -52,9 +52,11 @@ def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
         == config_fingerprint(plan(SHOP, servers={}))
     )
     assert config_fingerprint(plan(compressed)) == config_fingerprint(plan(compressed, servers={})), (
-        "servers come by themselves"
+        "servers are added at runtime"
     )
-    assert config_fingerprint(plan(sticky)) != config_fingerprint(plan(sticky, servers={})), "but not with cookies"
+    assert config_fingerprint(plan(sticky)) != config_fingerprint(plan(sticky, servers={})), (
+        "except with sticky cookies"
+    )
     others = [
         plan(SHOP, settings=page),
         plan(SHOP, http_sockets=2),

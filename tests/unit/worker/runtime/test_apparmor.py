@@ -56,5 +56,5 @@ def test_containers_are_confined_unless_they_are_privileged(kernel: Path) -> Non
 def test_named_profile_is_rejected_when_apparmor_is_disabled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(apparmor, "is_supported", lambda: False)
     assert parse_security(host_config()).apparmor == parse_security(host_config("apparmor=unconfined")).apparmor == ""
-    with pytest.raises(Unsupported, match="switched off"):
+    with pytest.raises(Unsupported, match="AppArmor is disabled"):
         parse_security(host_config("apparmor=mine"))

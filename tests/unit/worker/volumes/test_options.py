@@ -29,7 +29,7 @@ def test_valid_options_are_returned_unchanged(options: dict[str, str]) -> None:
         ({"colour": "red"}, 'invalid option: "colour"'),
         ({"size": "1g"}, "quotas"),
         ({"type": "-o", "device": "x"}, "invalid volume type"),
-        ({"type": "tmpfs", "device": "a\0b"}, "zero byte"),
+        ({"type": "tmpfs", "device": "a\0b"}, "NUL byte"),
     ],
 )
 def test_invalid_options_are_rejected(options: dict[str, str], reason: str) -> None:

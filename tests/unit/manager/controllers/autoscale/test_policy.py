@@ -47,7 +47,7 @@ def test_replica_count_brings_average_load_to_target(
 def test_metric_with_highest_recommendation_wins() -> None:
     rule = Autoscale(max=10, cpu=50, memory=50)
     both = TaskLoad(ready=True, used={CPU: 25, MEMORY: 150})
-    assert recommend_replicas(rule, 2, [both, both], 7) == Recommendation(7, 6, "memory at 150%, wanted 50%")
+    assert recommend_replicas(rule, 2, [both, both], 7) == Recommendation(7, 6, "memory at 150%, target 50%")
 
 
 def test_missing_metrics_never_cause_scale_down() -> None:
@@ -104,4 +104,4 @@ def test_zero_external_metric_scales_to_zero_regardless_of_cpu() -> None:
 def test_custom_metric_can_be_reported_per_task() -> None:
     rule = Autoscale(max=10, url="http://localhost/metrics", metric="jobs", per_task=5)
     loads = [TaskLoad(ready=True, used={CUSTOM_METRIC: 10}), TaskLoad(ready=True, used={CUSTOM_METRIC: 20})]
-    assert recommend_replicas(rule, 2, loads, 0) == Recommendation(0, 6, "jobs at 15 for each task, wanted 5")
+    assert recommend_replicas(rule, 2, loads, 0) == Recommendation(0, 6, "jobs at 15 per task, target 5")

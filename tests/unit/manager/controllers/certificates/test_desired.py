@@ -122,7 +122,7 @@ def test_hostnames_that_fail_validation_are_split_off() -> None:
 async def test_orders_respect_weekly_rate_limit_per_domain(store: StateStore) -> None:
     now = store.view().now
     known = [
-        certificate(f"{number}.example.com", chain="chain", since=now - timedelta(hours=number))
+        certificate(f"{number}.example.com", chain="chain", not_before=now - timedelta(hours=number))
         for number in range(desired.MAX_CERTIFICATES_PER_WEEK)
     ]
     await store.commit(map(Put, known[1:]))

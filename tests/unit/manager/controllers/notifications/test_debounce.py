@@ -31,7 +31,7 @@ class DebounceHarness:
         self.ends = "over"
 
     def look(self, *faults: Alert, passed: float = 1) -> dict[str, Alert]:
-        """Advance the clock by `passed` seconds with `faults` active, and return the pending notifications."""
+        """Advance the clock by `passed` seconds with the given alerts active, and return the pending notifications."""
         self.now += passed
         there = {fault.key: fault for fault in faults}
         at = EPOCH + timedelta(seconds=self.now)
@@ -51,13 +51,13 @@ def test_alert_and_resolution_are_sent_after_the_debounce_delay() -> None:
     assert told.since == EPOCH + timedelta(seconds=1001)
     world.say()
     assert not world.look(WEB, passed=9999)
-    assert not world.look(passed=DEBOUNCE_SECONDS - 1), "it may come back"
+    assert not world.look(passed=DEBOUNCE_SECONDS - 1), "the failure may still recur"
     assert not world.look(WEB)
     assert not world.look(passed=DEBOUNCE_SECONDS - 1)
     assert [fault.resolution for fault in world.look().values()] == ["over"]
     world.say()
     assert world.receiver.alerts == {}
-    assert not world.look(WEB), "another one has to last, too"
+    assert not world.look(WEB), "a new failure must be debounced again"
     assert world.look(WEB, passed=DEBOUNCE_SECONDS)
 
 
@@ -84,7 +84,7 @@ def test_new_leader_neither_repeats_nor_loses_notifications() -> None:
     world.sight = AlertDebouncer()
     assert not world.look(WEB)
     assert not world.look(WEB, passed=DEBOUNCE_SECONDS - 1)
-    assert [*world.look(WEB)] == [NODE.key], "its end, which the leader before did not see"
+    assert [*world.look(WEB)] == [NODE.key], "the resolution that the previous leader missed must be sent"
 
 
 def test_resolution_is_delayed_until_it_is_confirmed() -> None:
@@ -102,14 +102,14 @@ def test_alert_resolved_during_a_receiver_outage_is_still_delivered() -> None:
     world = DebounceHarness()
     world.look(WEB)
     said = world.look(WEB, passed=DEBOUNCE_SECONDS)
-    world.receiver = mark_delivery_failed(world.receiver, "no answer", EPOCH + timedelta(hours=1))
-    world.receiver = mark_delivery_failed(world.receiver, "no answer", EPOCH + timedelta(hours=2))
+    world.receiver = mark_delivery_failed(world.receiver, "timed out", EPOCH + timedelta(hours=1))
+    world.receiver = mark_delivery_failed(world.receiver, "timed out", EPOCH + timedelta(hours=2))
     assert world.receiver.failing_since == EPOCH + timedelta(hours=1)
     world.look(passed=DEBOUNCE_SECONDS)
     world.receiver = mark_delivered(world.receiver, said)
     assert world.receiver.error == ""
     assert [fault.notified for fault in pending_alerts(world.receiver).values()] == [True], (
-        "only its end is left to say"
+        "only the resolution must remain pending"
     )
     world.say()
     assert world.receiver.alerts == {}

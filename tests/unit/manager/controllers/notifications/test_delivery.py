@@ -46,7 +46,7 @@ async def test_password_without_a_user_is_sent_as_a_bearer_token(box: tuple[Noti
 
 async def test_no_redirect_is_followed(box: tuple[NotificationSink, str]) -> None:
     letterbox, url = box
-    with pytest.raises(Unavailable, match=r"302 Found: it leads to another address, which is not followed"):
+    with pytest.raises(Unavailable, match=r"302 Found: redirects are not followed"):
         await send_notification("webhook", Destination(address=f"{url}/elsewhere"), SAMPLE_NOTIFICATION)
     assert letterbox.messages() == []
 
@@ -71,7 +71,7 @@ async def test_a_password_for_mail_needs_encryption(tmp_path: Path) -> None:
             await send_notification("mail", Destination(address=f"smtp://me@{place}", **people), SAMPLE_NOTIFICATION)
             == "250 kept"
         )
-        with pytest.raises(Unavailable, match="offers no encryption"):
+        with pytest.raises(Unavailable, match="does not support STARTTLS"):
             await send_notification(
                 "mail", Destination(address=f"smtp://me@{place}", password="pw", **people), SAMPLE_NOTIFICATION
             )

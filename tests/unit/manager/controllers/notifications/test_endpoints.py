@@ -45,10 +45,10 @@ async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) ->
     await api.post(PATH, HOOK)
     for wish, status, reason in (
         (HOOK, 409, "receiver ops already exists"),
-        (HOOK | {"Name": "a b"}, 400, "invalid name 'a b'"),
-        (HOOK | {"Name": "b", "Topics": ["news"]}, 400, "unknown topic 'news': there are services, nodes"),
-        (HOOK | {"Name": "b", "Form": "fax"}, 400, "invalid form 'fax'"),
-        (HOOK | {"Name": "b", "Form": "mail"}, 400, "mail needs an address that begins with smtp://"),
+        (HOOK | {"Name": "a b"}, 400, "invalid receiver name 'a b'"),
+        (HOOK | {"Name": "b", "Topics": ["news"]}, 400, "unknown topic 'news': valid topics are services, nodes"),
+        (HOOK | {"Name": "b", "Form": "fax"}, 400, "invalid notification format 'fax'"),
+        (HOOK | {"Name": "b", "Form": "mail"}, 400, "the mail format requires an smtp://"),
         (HOOK | {"Name": "b", "Stacks": ["a/b"]}, 400, "stack"),
         (HOOK | {"Name": "b", "After": -1}, 400, "24 hours"),
     ):
@@ -63,7 +63,7 @@ async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) ->
 async def test_receivers_are_rejected_while_a_manager_is_outdated(server: Manager, api: Api) -> None:
     older = NodeDescription(hostname="m1", engine=EngineDescription(engine_version="28"), features=["users"])
     await server.put(replace(server.node(MANAGER_ID), description=older))
-    refused = "manager m1 is of an earlier release, which knows no receivers of messages: upgrade it first"
+    refused = "manager m1 runs an older release that does not support notification receivers: upgrade it first"
     assert await api.refused("POST", PATH, HOOK) == (409, refused)
     assert RECEIVERS in SUPPORTED_FEATURES
     await server.put(replace(server.node(MANAGER_ID), description=replace(older, features=SUPPORTED_FEATURES)))

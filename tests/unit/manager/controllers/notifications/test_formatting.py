@@ -55,11 +55,11 @@ def test_mail_subject_cannot_inject_headers() -> None:
 def test_notification_lists_the_first_alerts_and_counts_the_rest() -> None:
     made = _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3)))
     assert made.title == f"Shoal: service 0 (and {MAX_LISTED_ALERTS + 2} more)"
-    assert "and 3 more faults" in made.text
+    assert "and 3 more: run `shoal doctor`" in made.text
     assert len(made.faults) == MAX_LISTED_ALERTS + 3
     assert made.type == "fault"
     assert made.id == _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3))).id, (
-        "said twice, it can be told apart"
+        "a repeated notification must have the same ID"
     )
 
 
@@ -102,12 +102,12 @@ def test_smtp_address_selects_mail_and_hides_the_user() -> None:
         ({"address": "https://a:99999/"}, "invalid address"),
         ({"address": "file:///etc/passwd"}, "invalid address"),
         ({"address": "https://a/\n"}, "invalid address"),
-        ({"address": "https://a/" + "x" * 4000}, "at most 4000"),
-        ({"address": "https://ntfy.sh/"}, "ends with a topic"),
-        ({"address": "https://a/", "to": ["a@b.c"]}, "are for mail"),
-        ({"address": "smtp://a"}, "--from and --to"),
-        ({"address": "smtp://a", "sender": "a@b.c", "to": ["a@b.c\nBcc: d@e.f"]}, "invalid mail address"),
-        ({"address": "smtp://a", "sender": "a@b.c", "to": ["<a@b.c>"]}, "invalid mail address"),
+        ({"address": "https://a/" + "x" * 4000}, "limited to 4000"),
+        ({"address": "https://ntfy.sh/"}, "must end with a topic"),
+        ({"address": "https://a/", "to": ["a@b.c"]}, "--from and --to require an smtp://"),
+        ({"address": "smtp://a"}, "pass --from and --to"),
+        ({"address": "smtp://a", "sender": "a@b.c", "to": ["a@b.c\nBcc: d@e.f"]}, "invalid email address"),
+        ({"address": "smtp://a", "sender": "a@b.c", "to": ["<a@b.c>"]}, "invalid email address"),
     ],
 )
 def test_invalid_destination_is_rejected(wrong: dict[str, Any], reason: str) -> None:

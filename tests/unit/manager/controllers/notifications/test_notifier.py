@@ -49,7 +49,7 @@ class FakeSender:
 
     async def __call__(self, form: str, target: Destination, message: Notification) -> str:
         if self.away:
-            raise Unavailable("no answer")
+            raise Unavailable("timed out")
         self.sent.append(message)
         return "ok"
 
@@ -90,7 +90,7 @@ async def test_notification_is_retried_and_not_repeated_by_a_new_leader() -> Non
             return found
 
         async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):
-            await eventually(lambda: receiver().error == "no answer")
+            await eventually(lambda: receiver().error == "timed out")
             post.away = False
             now[0] += MIN_RETRY_DELAY
             await eventually(lambda: receiver().error == "")
@@ -98,7 +98,7 @@ async def test_notification_is_retried_and_not_repeated_by_a_new_leader() -> Non
         async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):  # a new leader
             await server.put(changed(server.node("n2"), status=NodeStatus(state="ready")))
             await eventually(lambda: not receiver().alerts)
-        assert [message.title for message in post.sent[1:]] == ["Shoal: node n2: it is back"]
+        assert [message.title for message in post.sent[1:]] == ["Shoal: node n2: back online"]
 
 
 async def test_notifier_is_idle_until_a_receiver_exists(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -139,7 +139,7 @@ class Script:
             if len(self._trace) == before and not self._waiting:
                 return
             self.do_deliver()
-        raise AssertionError("the group does not come to rest")
+        raise AssertionError("the group does not become idle")
 
     def do_status(self) -> None:
         for id, core in sorted(self._cores.items()):

@@ -52,7 +52,7 @@ async def proxy_client(place: ContainerLocation, told: bytes = b"") -> AsyncIter
 
     @asynccontextmanager
     async def open_local_stream() -> AsyncIterator[TunnelStream]:
-        assert told, "it is on another node"
+        assert told, "no local stream is expected for a container on another node"
         yield cast(TunnelStream, CannedStream(told))
 
     member = SimpleNamespace(node_id="n1", tls=Tls(RootIssuer().identity("n1", "manager")))
@@ -71,11 +71,11 @@ async def proxy_client(place: ContainerLocation, told: bytes = b"") -> AsyncIter
 @pytest.mark.parametrize(
     ("method", "path", "more"),
     [
-        ("POST", "web.1/rename", f": {LOCATION_HINT}: ask there"),
+        ("POST", "web.1/rename", f": {LOCATION_HINT}: run the command on that node"),
         (
             "GET",
             "web.1/logs",
-            f": {LOCATION_HINT}: ask there",
+            f": {LOCATION_HINT}: run the command on that node",
         ),  # its node is an older release without a tunnel port
         ("GET", f"{TASK}/json", f": {LOCATION_HINT}: use that name"),
         ("GET", "other/logs", ""),
@@ -98,7 +98,7 @@ async def test_error_names_an_unreachable_node() -> None:
     async with proxy_client(place) as client, client.get("/containers/web.1/logs") as response:
         assert response.status == 503
         assert (
-            f"{LOCATION_HINT}: ask there, because node two cannot be reached at {place.address}"
+            f"{LOCATION_HINT}: run the command on that node (node two is unreachable at {place.address}"
             in (await response.json())["message"]
         )
 
@@ -108,7 +108,7 @@ async def test_error_names_an_unreachable_node() -> None:
     [
         (
             "page not found",
-            f"No such container: web.1: {LOCATION_HINT}: ask there, because node two is of an earlier release",
+            f"No such container: web.1: {LOCATION_HINT}: run the command on that node (node two runs an older version of Shoal)",
         ),
         ("No such container: web.1", "No such container: web.1"),
     ],

@@ -26,9 +26,9 @@ class _DisconnectedClient(_SilentStream):
         return b""
 
     async def wait_disconnected(self) -> None:
-        raise ConnectionResetError("the client went away")
+        raise ConnectionResetError("client disconnected")
 
 
 async def test_client_disconnect_raises_connection_reset() -> None:
-    with pytest.raises(ConnectionResetError, match="the client went away"):
+    with pytest.raises(ConnectionResetError, match="client disconnected"):
         await relay_streams(_DisconnectedClient(), _SilentStream())

@@ -66,14 +66,14 @@ async def grpc_client(serve: Callable[[Http2Stream], Any]) -> AsyncIterator[Grpc
 class FakeSession:
     """Serves a client's directories, secrets and registry credentials.
 
-    `folders` maps each directory name to {path: content}, where None is a subdirectory and a string is a symlink target.
+    `directories` maps each directory name to {path: content}, where None is a subdirectory and a string is a symlink target.
     """
 
     folders: Mapping[str, Mapping[str, bytes | str | None]] = field(default_factory=dict)
     secrets: Mapping[str, bytes] = field(default_factory=dict)
     accounts: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     uploads: Mapping[str, bytes] = field(default_factory=dict)
-    stats: list[Stat] | None = None  # overrides the listing derived from `folders`
+    stats: list[Stat] | None = None  # overrides the listing derived from `directories`
     asked: list[dict[str, str]] = field(default_factory=list)
     received: bytearray = field(default_factory=bytearray)
 

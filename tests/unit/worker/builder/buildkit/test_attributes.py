@@ -79,17 +79,17 @@ def test_named_contexts_are_parsed() -> None:
 @pytest.mark.parametrize(
     ("attrs", "said"),
     [
-        ({"requestid": "frontend.lint"}, "the call 'lint'"),
-        ({"platform": "linux/amd64,linux/arm64"}, "one by one"),
+        ({"requestid": "frontend.lint"}, "frontend call 'lint' is not supported"),
+        ({"platform": "linux/amd64,linux/arm64"}, "multi-platform builds are not supported"),
         ({"attest:sbom": "x"}, "'attest:sbom'"),
         ({"surprise": "1"}, "'surprise'"),
         ({"build-arg:BUILDKIT_SYNTAX": "example.com/frontend"}, "BUILDKIT_SYNTAX=example.com/frontend"),
         ({"context": "https://a.b/c.git", "build-arg:BUILDKIT_CONTEXT_KEEP_GIT_DIR": "1"}, "KEEP_GIT_DIR=1"),
-        ({"source": "example.com/frontend"}, "only docker/dockerfile is"),
+        ({"source": "example.com/frontend"}, "only the built-in docker/dockerfile frontend is available"),
         ({"frontend.caps": "moby.buildkit.frontend.subrequests"}, "subrequests"),
         ({"image-resolve-mode": "odd"}, "'odd'"),
-        ({"shm-size": "big"}, "whole number"),
-        ({"cache-imports": "{}"}, "no list"),
+        ({"shm-size": "big"}, "must be an integer"),
+        ({"cache-imports": "{}"}, "invalid cache-imports attribute"),
         ({"cache-imports": '[{"Type":"local","Attrs":{"src":"x"}}]'}, "'local'"),
     ],
 )

@@ -16,5 +16,5 @@ def test_cache_filters_are_parsed() -> None:
 
 @pytest.mark.parametrize("text", ["odd==1", "id", "inuse==true", "parents!=x"])
 def test_unsupported_cache_filters_are_rejected(text: str) -> None:
-    with pytest.raises(InvalidArgument, match="is not supported"):
+    with pytest.raises(InvalidArgument, match="invalid cache filter"):
         parse_cache_filters([text])

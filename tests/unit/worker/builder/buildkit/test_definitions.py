@@ -84,5 +84,5 @@ def test_frontend_inputs_are_resolved_to_context_urls() -> None:
     )
     address = "https://x.example/r.git#v1:web/api"
     assert found == {"target": "t", "context": address, "context:more": address}
-    with pytest.raises(Unsupported, match="a Dockerfile from another place"):
+    with pytest.raises(Unsupported, match="a Dockerfile from a different source"):
         resolve_inputs({}, {"context": part, "dockerfile": _make_definition(_GIT_SOURCE)})

@@ -92,10 +92,10 @@ async def test_second_transfer_fetches_only_changes(mirror: ContextMirror, tmp_p
 @pytest.mark.parametrize(
     ("name", "age", "folder_changes"),
     [
-        pytest.param("top", None, False, id="in the topmost folder"),
-        pytest.param("d/f", None, True, id="another took its place"),
-        pytest.param("d/f", -60, False, id="its time had not passed"),
-        pytest.param("d/f", 40 * 365 * 86400, False, id="its time is made up"),
+        pytest.param("top", None, False, id="top-level file"),
+        pytest.param("d/f", None, True, id="replaced by another file"),
+        pytest.param("d/f", -60, False, id="mtime too recent to trust"),
+        pytest.param("d/f", 40 * 365 * 86400, False, id="synthetic mtime"),
     ],
 )
 async def test_changed_content_with_same_size_and_mtime_is_detected(
@@ -144,7 +144,7 @@ async def test_exclude_patterns_are_sent_to_client_url_encoded(mirror: ContextMi
     ids=lambda stats: stats[-1].path or "empty",
 )
 async def test_client_paths_cannot_escape_the_mirror(mirror: ContextMirror, tmp_path: Path, stats: list[Stat]) -> None:
-    with pytest.raises(InvalidArgument, match="client sent"):
+    with pytest.raises(InvalidArgument, match="invalid file listing from the client"):
         await mirror.of(FakeSession(stats=stats))
     assert [path.name for path in tmp_path.rglob("*")] == ["mirror"]
 

@@ -114,11 +114,11 @@ class _FakeBuilder:
 
 
 async def _fail_on_non_grpc_stream(stream: Http2Stream) -> None:
-    raise AssertionError(f"{stream.headers} is a call")
+    raise AssertionError(f"unexpected non-gRPC stream: {stream.headers}")
 
 
 class _FakeBuildx:
-    """Implements the part of buildx that a build needs. `told` collects the responses of the Status call."""
+    """Implements the part of buildx that a build needs. `statuses` collects the responses of the Status call."""
 
     def __init__(self, frontend: BuildKitFrontend, files: FakeSession) -> None:
         self._frontend = frontend
@@ -245,7 +245,7 @@ async def test_failed_build_reports_error_on_its_vertex(builder: _FakeBuilder) -
     [
         ({"filename": "Other"}, "Cannot locate specified Dockerfile: Other"),
         ({"surprise": "x"}, "'surprise'"),
-        ({"context:x": "oci-layout://y"}, "give a folder, a git repository"),
+        ({"context:x": "oci-layout://y"}, "use a directory, a git repository"),
     ],
 )
 async def test_invalid_build_attributes_are_rejected(builder: _FakeBuilder, attrs: dict[str, str], said: str) -> None:
@@ -260,7 +260,7 @@ async def test_raw_llb_builds_are_rejected(builder: _FakeBuilder) -> None:
         for ref, definition in (("x", Definition(operations=(b"1",))), ("y", Definition())):
             solved = client.caller.call(f"{_CONTROL}Solve", SolveRequest(ref=ref, definition=definition), SolveResponse)
             if definition.operations:
-                with pytest.raises(CallFailed, match="not LLB"):
+                with pytest.raises(CallFailed, match="LLB definitions are not supported"):
                     await solved
             else:
                 assert (await solved).exporter_response == {}

@@ -71,7 +71,7 @@ async def test_server_streaming_call() -> None:
     [
         ("/missing", UNKNOWN, "no such thing: 100 % – gone"),
         ("/refused", 7, "not today"),
-        ("/other", UNIMPLEMENTED, "/other is not supported by this engine's builder"),
+        ("/other", UNIMPLEMENTED, "gRPC method /other is not supported"),
     ],
 )
 async def test_errors_map_to_grpc_status(path: str, code: int, message: str) -> None:

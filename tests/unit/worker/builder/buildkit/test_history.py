@@ -44,7 +44,7 @@ async def build(jobs: BuildJobs, ref: str, *, fails: bool = False) -> None:
             job.progress(StepCompleted(step, datetime.now(UTC)))
         job.progress(StepCached(steps[0]))
         if fails:
-            raise Unsupported("not this")
+            raise Unsupported("unsupported instruction")
 
 
 async def history_events(jobs: BuildJobs, **request: object) -> list[HistoryEvent]:
@@ -61,7 +61,7 @@ async def test_record_has_attributes_step_counts_and_error(jobs: BuildJobs) -> N
     assert two is not None
     assert (one.ref, one.frontend_attrs, one.error) == ("one", {"filename": "Dockerfile"}, None)
     assert (one.total_steps, one.completed_steps, one.cached_steps) == (2, 2, 1)
-    assert (two.completed_steps, two.error and two.error.message) == (1, "not this")
+    assert (two.completed_steps, two.error and two.error.message) == (1, "unsupported instruction")
     assert one.created_at < one.completed_at  # type: ignore[operator]
     assert [event.record and event.record.ref for event in await history_events(jobs, ref="two")] == ["two"]
     assert await history_events(jobs, active_only=True) == []

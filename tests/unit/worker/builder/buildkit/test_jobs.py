@@ -14,7 +14,7 @@ async def test_progress_of_finished_build_remains_available() -> None:
     async with jobs.start_job(SolveRequest(ref="one")) as job:
         assert await jobs.get_running("one") is job
         assert await jobs.wait_for_job("one") is job
-        with pytest.raises(Conflict, match="runs already"):
+        with pytest.raises(Conflict, match="is already running"):
             async with jobs.start_job(SolveRequest(ref="one")):
                 pass
     assert await jobs.wait_for_job("one") is job
@@ -40,5 +40,5 @@ async def test_progress_stream_of_rejected_build_ends() -> None:
             pass
     for job in (await before, await jobs.wait_for_job("no")):
         assert [response async for response in job.progress.follow()] == []
-    with pytest.raises(NotFound, match="has ended"):
+    with pytest.raises(NotFound, match="has already finished"):
         await jobs.get_running("no")

@@ -46,14 +46,14 @@ def test_insecure_registries_may_lack_tls() -> None:
     assert is_insecure("[::1]:5000", [])
     assert is_insecure("10.1.2.3:80", ["10.0.0.0/8"])
     assert not is_insecure("11.1.2.3:80", ["10.0.0.0/8"])
-    with pytest.raises(InvalidArgument, match="no network"):
+    with pytest.raises(InvalidArgument, match="not a valid CIDR range"):
         is_insecure("10.1.2.3", ["10.0.0.0/99"])
 
 
 def test_client_certificate_without_key_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "reg:5000").mkdir()
     (tmp_path / "reg:5000" / "client.cert").write_text("")
-    with pytest.raises(InvalidArgument, match=r"client\.cert lacks its key, client\.key"):
+    with pytest.raises(InvalidArgument, match=r"missing key client\.key for client certificate .*client\.cert"):
         ssl_context_for(RegistryEndpoint("https://reg:5000", verify=True), tmp_path)
 
 

@@ -43,5 +43,5 @@ def test_null_fields_are_treated_as_absent() -> None:
 
 
 def test_non_image_artifact_is_rejected() -> None:
-    with pytest.raises(Unsupported, match="is no container image"):
+    with pytest.raises(Unsupported, match="not a container image"):
         parse_image_manifest(make_manifest("application/vnd.cncf.helm.config.v1+json", layers=[]))

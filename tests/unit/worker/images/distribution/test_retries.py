@@ -21,11 +21,11 @@ async def test_previously_reachable_registry_gets_more_retries(
         pauses.append(seconds)
 
     monkeypatch.setattr(repository.asyncio, "sleep", sleep)  # type: ignore[attr-defined]
-    refused = aiohttp.ClientConnectorError(cast(Any, None), ConnectionRefusedError("nobody listens"))
-    monkeypatch.setattr(aiohttp.ClientConnectorError, "__str__", lambda error: "nobody listens")
+    refused = aiohttp.ClientConnectorError(cast(Any, None), ConnectionRefusedError("connection refused"))
+    monkeypatch.setattr(aiohttp.ClientConnectorError, "__str__", lambda error: "connection refused")
     attempts = RetryState("example.com", reached=reached)
     for _ in range(tries - 1):
         await attempts.wait_or_raise(refused)
-    with pytest.raises(Unavailable, match="cannot be reached"):
+    with pytest.raises(Unavailable, match="is unreachable"):
         await attempts.wait_or_raise(refused)
     assert len(pauses) == tries - 1

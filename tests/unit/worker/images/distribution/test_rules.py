@@ -44,7 +44,7 @@ def test_the_best_platform_is_chosen() -> None:
     assert platforms.best_platform_index(platforms.parse_platform("linux/amd64"), [i386, *others]) == 2
     with pytest.raises(NotFound):
         platforms.best_platform_index(platforms.parse_platform("linux/386"), others)
-    with pytest.raises(NotFound, match=r"no matching manifest for linux/arm64/v9 .* it has linux/amd64"):
+    with pytest.raises(NotFound, match=r"no matching manifest for linux/arm64/v9 .* available platforms: linux/amd64"):
         platforms.best_platform_index(platforms.parse_platform("linux/aarch64/v9"), others[1:])
     for text in ("", "a/b/c/d", "linux/%"):
         with pytest.raises(InvalidArgument, match="invalid platform"):

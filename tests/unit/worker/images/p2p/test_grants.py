@@ -9,26 +9,26 @@ NOW = 1_700_000_000.5
 
 def test_grant_records_whether_private_content_is_authorized() -> None:
     for proved in (True, False):
-        text = grants.issue_grant(KEY, "asker", BLOB, allow_private=proved, now=NOW)
-        assert grants.verify_grant(KEY, text, "asker", BLOB, now=NOW) is proved
+        text = grants.issue_grant(KEY, "requester", BLOB, allow_private=proved, now=NOW)
+        assert grants.verify_grant(KEY, text, "requester", BLOB, now=NOW) is proved
 
 
 def test_grant_is_invalid_for_another_requester_blob_or_holder() -> None:
-    text = grants.issue_grant(KEY, "asker", BLOB, allow_private=True, now=NOW)
+    text = grants.issue_grant(KEY, "requester", BLOB, allow_private=True, now=NOW)
     assert grants.verify_grant(KEY, text, "another", BLOB, now=NOW) is None
-    assert grants.verify_grant(KEY, text, "asker", OTHER, now=NOW) is None
-    assert grants.verify_grant(grants.derive_grant_key(b"k" * 32, "another"), text, "asker", BLOB, now=NOW) is None
-    assert grants.verify_grant(b"", text, "asker", BLOB, now=NOW) is None
+    assert grants.verify_grant(KEY, text, "requester", OTHER, now=NOW) is None
+    assert grants.verify_grant(grants.derive_grant_key(b"k" * 32, "another"), text, "requester", BLOB, now=NOW) is None
+    assert grants.verify_grant(b"", text, "requester", BLOB, now=NOW) is None
 
 
 def test_tampered_grant_is_invalid() -> None:
-    text = grants.issue_grant(KEY, "asker", BLOB, allow_private=False, now=NOW)
+    text = grants.issue_grant(KEY, "requester", BLOB, allow_private=False, now=NOW)
     for wrong in (text.replace(".0.", ".1."), "", "..", "x.1.y", text[:-1], "é" + text):
-        assert grants.verify_grant(KEY, wrong, "asker", BLOB, now=NOW) is None
+        assert grants.verify_grant(KEY, wrong, "requester", BLOB, now=NOW) is None
 
 
 def test_grant_expires() -> None:
-    text = grants.issue_grant(KEY, "asker", BLOB, allow_private=True, now=NOW)
-    assert grants.verify_grant(KEY, text, "asker", BLOB, now=NOW + grants.GRANT_LIFETIME - 1) is True
-    assert grants.verify_grant(KEY, text, "asker", BLOB, now=NOW + grants.GRANT_LIFETIME + 2) is None
-    assert grants.verify_grant(KEY, text, "asker", BLOB, now=NOW - grants.GRANT_LIFETIME - 2) is None
+    text = grants.issue_grant(KEY, "requester", BLOB, allow_private=True, now=NOW)
+    assert grants.verify_grant(KEY, text, "requester", BLOB, now=NOW + grants.GRANT_LIFETIME - 1) is True
+    assert grants.verify_grant(KEY, text, "requester", BLOB, now=NOW + grants.GRANT_LIFETIME + 2) is None
+    assert grants.verify_grant(KEY, text, "requester", BLOB, now=NOW - grants.GRANT_LIFETIME - 2) is None

@@ -98,7 +98,7 @@ def test_idle_holder_is_preferred_over_the_end_of_the_chain() -> None:
     for node in "123":
         world.ask(node)
     world.index.add_holder("1", A, public=False)
-    assert world.ask("4") == SourceChoice(node="3"), "2 fetches from 1 still"
+    assert world.ask("4") == SourceChoice(node="3"), "node 2 is still fetching from node 1"
     world.index.add_holder("2", A, public=False)
     assert world.ask("5") == SourceChoice(node="1")
     assert world.ask("6") == SourceChoice(node="5"), "1 and 2 are busy"
@@ -135,7 +135,7 @@ def test_private_blob_is_offered_only_to_authorized_nodes() -> None:
     assert world.index.choose_source("3", A, 0.0, proved=True).node == "1"
     world.index.add_holder("4", A, public=True)
     assert world.index.choose_source("5", A, 0.0).node == "4"
-    assert world.index.choose_source("6", A, 0.0).node == "4", "also where another one is less busy"
+    assert world.index.choose_source("6", A, 0.0).node == "4", "even if a private holder is less busy"
 
 
 def test_private_download_is_not_a_source_for_unauthorized_nodes() -> None:
@@ -154,7 +154,7 @@ def test_silent_node_is_dropped_from_the_chain() -> None:
     world.index.record_downloads("2", [IncomingBlob(A), IncomingBlob(B)], world.now)
     world.now = DOWNLOAD_REPORT_TIMEOUT + 1
     assert world.ask("3") == SourceChoice(node="2")
-    assert world.ask("2", avoid=[]) == UPSTREAM, "1 said nothing any more"
+    assert world.ask("2", avoid=[]) == UPSTREAM, "node 1 has stopped reporting"
 
 
 def test_new_leader_learns_which_node_fetches_from_upstream() -> None:
@@ -226,7 +226,7 @@ def test_survivors_get_the_blob_with_at_most_one_extra_fetch_per_failure(seed: i
         if node not in parents:
             choice = world.ask(node, avoid=avoided[node])
             parents[node] = choice.node
-            assert node not in _ancestors(parents, node), "a circle"
+            assert node not in _ancestors(parents, node), "the chain has a cycle"
             fetches += not choice.node
             continue
         parent = parents[node]

@@ -17,11 +17,11 @@ from manager.store.memory_log import MemoryLog
 from manager.store.store import open_store
 
 DIGEST = b"a" * 32
-SOURCE_REQUEST = BlobSourceRequest(id="question", digest=DIGEST)
+SOURCE_REQUEST = BlobSourceRequest(id="request", digest=DIGEST)
 
 
 class FakePeerManagers(NoManagers):
-    """Unreachable peer managers. `leader` returns the value of `leads`."""
+    """Unreachable peer managers. `leader` returns the value of `leader_address`."""
 
     leads: str | None = ""
 
@@ -44,7 +44,7 @@ class SharingHarness:
         """Start a request and return its future, which resolves to the source node's ID or "upstream"."""
 
         async def resolve_source() -> str:
-            found = await self.sharing.find_source("asker", SOURCE_REQUEST)
+            found = await self.sharing.find_source("requester", SOURCE_REQUEST)
             return found.node_id or ("upstream" if found.upstream else "")
 
         asked = asyncio.ensure_future(resolve_source())
@@ -56,7 +56,7 @@ class SharingHarness:
 async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SharingHarness]:
     monkeypatch.setattr(tracker, "LEADER_POLL_INTERVAL", 0.001)
     async with open_store(MemoryLog()) as store:
-        await store.commit([Put(_node(name)) for name in ("holder", "asker")])
+        await store.commit([Put(_node(name)) for name in ("holder", "requester")])
         yield SharingHarness(FakePeerManagers(store))
 
 

@@ -62,7 +62,7 @@ async def test_htpasswd_file_accepts_utf16_and_rejects_cp1252(tmp_path: Path) ->
     file.write_text(lines, encoding="utf-16")
     assert await RegistryAuthenticator(str(file))._is_valid_header(basic_auth_header("Zoë:secret"))
     file.write_text(lines, encoding="cp1252")
-    with pytest.raises(Unavailable, match="line 1 is not UTF-8"):
+    with pytest.raises(Unavailable, match="line 1 is not valid UTF-8"):
         await RegistryAuthenticator(str(file))._is_valid_header(basic_auth_header("me:secret"))
 
 

@@ -60,7 +60,7 @@ async def test_received_data_is_streamed_and_last_chunk_awaits_verification(fetc
 
 async def test_blob_that_fails_verification_is_never_sent_in_full(fetching: FakeDownload) -> None:
     await fetching.come(len(DATA))
-    fetching.done.set_exception(Unavailable("it was wrong"))
+    fetching.done.set_exception(Unavailable("digest mismatch"))
     got = list[bytes]()
 
     async def follow() -> None:

@@ -41,14 +41,14 @@ async def test_local_clients_are_served(client: TestClient[Any, Any], headers: d
 @pytest.mark.parametrize(
     ("headers", "words"),
     [
-        ({"Host": "pages.example:5000"}, "'pages.example:5000' is not an address of this machine's loopback"),
-        ({"Host": "127.0.0.1.pages.example"}, "is not an address of this machine's loopback"),
-        ({"Host": "[::1"}, "is not an address of this machine's loopback"),
-        ({"Host": ""}, "is not an address of this machine's loopback"),
+        ({"Host": "pages.example:5000"}, "host 'pages.example:5000' is not a loopback address"),
+        ({"Host": "127.0.0.1.pages.example"}, "is not a loopback address"),
+        ({"Host": "[::1"}, "is not a loopback address"),
+        ({"Host": ""}, "is not a loopback address"),
         ({"Origin": "http://pages.example"}, "(Origin: http://pages.example)"),
         ({"Origin": "null"}, "(Origin: null)"),
         ({"Host": "localhost:5000", "Origin": "http://localhost:3000"}, "(Origin: http://localhost:3000)"),
-        ({"Sec-Fetch-Site": "cross-site"}, "(Origin: not given)"),
+        ({"Sec-Fetch-Site": "cross-site"}, "(Origin: not set)"),
     ],
 )
 async def test_cross_origin_and_dns_rebinding_requests_are_rejected(

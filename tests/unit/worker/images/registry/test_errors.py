@@ -14,9 +14,9 @@ from worker.images.registry.server import create_registry_app
 
 FAILURES = {
     "refused": RegistryError("BLOB_UNKNOWN", "no such blob", "one", "two", headers={"X-More": "1"}),
-    "full": NoSpace("no space left on the disk"),
-    "away": Unavailable("no manager answers"),
-    "surprise": ZeroDivisionError("oops"),
+    "full": NoSpace("no space left on device"),
+    "unavailable": Unavailable("no manager is reachable"),
+    "unexpected": ZeroDivisionError("oops"),
 }
 
 
@@ -36,7 +36,7 @@ async def client() -> AsyncIterator[TestClient[Any, Any]]:
 
 @pytest.mark.parametrize(
     ("name", "status", "codes"),
-    [("refused", 404, ["BLOB_UNKNOWN"] * 2), ("full", 507, ["SIZE_INVALID"]), ("away", 503, ["UNAVAILABLE"])],
+    [("refused", 404, ["BLOB_UNKNOWN"] * 2), ("full", 507, ["SIZE_INVALID"]), ("unavailable", 503, ["UNAVAILABLE"])],
 )
 async def test_errors_are_returned_as_distribution_spec_json(
     client: TestClient[Any, Any], name: str, status: int, codes: list[str]

@@ -241,9 +241,9 @@ def test_long_gelf_message_is_chunked() -> None:
     [
         (SyslogDriver, {"syslog-address": "http://x"}, "invalid log address"),
         (SyslogDriver, {"syslog-facility": "kitchen"}, "facility"),
-        (FluentdDriver, {"fluentd-address": "tcp://me:hush@x"}, "'tcp://\\*\\*\\*@x': log servers take no account"),
-        (FluentdDriver, {"fluentd-address": "me:hush@x"}, r"address '\*\*\*@x': log servers take no account"),
-        (FluentdDriver, {"fluentd-address": "me:hush@x:port"}, r"address '\*\*\*@x:port': it looks like"),
+        (FluentdDriver, {"fluentd-address": "tcp://me:hush@x"}, "'tcp://\\*\\*\\*@x': must not contain credentials"),
+        (FluentdDriver, {"fluentd-address": "me:hush@x"}, r"address '\*\*\*@x': must not contain credentials"),
+        (FluentdDriver, {"fluentd-address": "me:hush@x:port"}, r"address '\*\*\*@x:port': expected"),
         (SyslogDriver, {"syslog-address": "tcp+tls://x", "syslog-tls-ca-cert": "/none"}, "/none"),
         (GelfDriver, {}, "gelf-address is a required parameter"),
         (GelfDriver, {"gelf-address": "udp://x", "gelf-compression-type": "rar"}, "compression type"),
@@ -251,7 +251,7 @@ def test_long_gelf_message_is_chunked() -> None:
         (
             FluentdDriver,
             {"fluentd-read-timeout": "9"},
-            "invalid log opt fluentd-read-timeout: .*write a number and a unit",
+            "invalid log opt fluentd-read-timeout: .*expected a number and a unit",
         ),
     ],
 )

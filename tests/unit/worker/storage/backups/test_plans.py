@@ -21,7 +21,7 @@ OFFSITE = {"offsite": Target(name="offsite", repository="s3:there", key="k")}
 
 
 class FakeRepository:
-    """Records the volume name and the hour of each backup in `saved`."""
+    """Records the volume name and the hour of each backup in `backups`."""
 
     cluster_tag = "cluster-1"
 
@@ -56,7 +56,7 @@ class FakeRepository:
     ) -> AsyncGenerator[dict[str, Any], None]:
         assert (place, tag) == ("offsite", self.cluster_tag)
         if self.broken:
-            raise Unavailable("the line is cut")
+            raise Unavailable("connection lost")
         self.meanwhile()
         self.saved.append((name, round((self.clock() - START) / HOUR, 2)))
         yield {"aux": {"Size": 7}}
@@ -64,7 +64,7 @@ class FakeRepository:
     async def apply_retention(self, name: str, place: str, keep: Mapping[str, int]) -> None:
         if self.busy:
             self.busy -= 1
-            raise Conflict("another node uses the repository")
+            raise Conflict("the repository is locked by another node")
         self.thinned.append((name, keep))
 
     async def prune_if_responsible(self, place: str) -> None:
@@ -144,7 +144,7 @@ def test_failing_backup_backs_off_and_reports_the_error(tmp_path: Path) -> None:
         plans.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(5)
         saved = plans.active_plans()["data"].status
-        assert (saved.failures in range(8, 12), saved.error, saved.last_success_at) == (True, "the line is cut", 0.0)
+        assert (saved.failures in range(8, 12), saved.error, saved.last_success_at) == (True, "connection lost", 0.0)
         repository.broken = False
         await hours(1.1)
         saved = plans.active_plans()["data"].status
@@ -189,7 +189,7 @@ def test_missing_target_or_missing_key_is_reported(tmp_path: Path) -> None:
         plans = start()
         plans.set_desired({"data": make_placement("data")}, {})
         await hours(0.1)
-        assert "no target is named 'offsite'" in plans.active_plans()["data"].status.error
+        assert "backup target 'offsite' not found" in plans.active_plans()["data"].status.error
         plans.set_desired({"data": make_placement("data")}, {"offsite": Target(name="offsite", repository="/mnt/b")})
         await hours(1)
         assert "shoal volume target add" in plans.active_plans()["data"].status.error

@@ -44,7 +44,7 @@ def select(snapshots: Sequence[BackupSnapshot], node: str = "", at: str = "") ->
 def test_ambiguous_restore_lists_flags_that_select_each_backup(good: BackupSnapshot, empty: BackupSnapshot) -> None:
     with pytest.raises(Conflict) as raised:
         select([good, empty])
-    choices = re.findall(r"--node (\S+) --at (\S+)", raised.value.message)
+    choices = re.findall(r"--from-node (\S+) --at (\S+)", raised.value.message)
     assert [select([good, empty], node, at) for node, at in choices] == [good.id, empty.id]
 
 

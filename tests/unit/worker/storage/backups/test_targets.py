@@ -31,7 +31,7 @@ def test_named_target_inherits_key_of_known_repository(tmp_path: Path) -> None:
 
 def test_missing_restic_and_rsync_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(Unavailable, match="lacks restic and rsync, which backups of volumes need: install"):
+    with pytest.raises(Unavailable, match="volume backups require restic and rsync on this node: install"):
         require_tools("restic", "rsync")
 
 
@@ -77,9 +77,9 @@ def test_scheduled_backups_from_different_primaries_form_one_series() -> None:
 
 
 def test_restore_fails_if_node_is_ambiguous_or_no_snapshot_is_old_enough() -> None:
-    with pytest.raises(Conflict, match="--node: a, b"):
+    with pytest.raises(Conflict, match=r"several nodes \(a, b\): choose one with --node"):
         select_snapshot([snapshot("a", 1), snapshot("b", 2)], "data", own_origins=["c"], node="", latest=None)
-    with pytest.raises(NotFound, match="the first is of 2026-05-01T01:00:00Z"):
+    with pytest.raises(NotFound, match="the oldest was taken at 2026-05-01T01:00:00Z"):
         select_snapshot([snapshot("a", 1)], "data", own_origins=["a"], node="", latest=datetime(2026, 4, 1, tzinfo=UTC))
 
 

@@ -67,15 +67,15 @@ def test_doctor_reports_overdue_and_failing_backups() -> None:
         followed = {"data": ActivePlan(PLAN, BackupStatus(target="offsite", since=NOW, **saved))}
         return [found.text for found in backup_findings(followed, NOW + 13 * HOUR)]
 
-    assert finding_texts(began=NOW + 12 * HOUR) == []
-    assert finding_texts(began=NOW + 12 * HOUR, failures=1, trouble="cut") == []
-    assert finding_texts(began=NOW + 12 * HOUR, failures=3, trouble="cut") == [
-        "backups of volume data to offsite have trouble: cut"
+    assert finding_texts(last_success_at=NOW + 12 * HOUR) == []
+    assert finding_texts(last_success_at=NOW + 12 * HOUR, failures=1, error="cut") == []
+    assert finding_texts(last_success_at=NOW + 12 * HOUR, failures=3, error="cut") == [
+        "scheduled backups of volume data to offsite have errors: cut"
     ]
-    assert finding_texts(began=NOW, trouble="cut") == [
-        "volume data was last saved on 2027-01-15 at 08:00 UTC, though it is to be every 6 hours: cut"
+    assert finding_texts(last_success_at=NOW, error="cut") == [
+        "volume data was last backed up on 2027-01-15 at 08:00 UTC, but a backup is scheduled every 6 hours: cut"
     ]
-    assert finding_texts()[0].startswith("volume data was never saved")
+    assert finding_texts()[0].startswith("volume data was never backed up")
 
 
 def test_one_recently_active_node_maintains_the_repository() -> None:

@@ -93,7 +93,7 @@ async def test_task_does_not_start_without_a_valid_lease(world: LeaseHarness, mo
     db = fake_container("db", "data")
     for heard in (0.0, 900.0):
         world.lease.record_leader_ack(heard)
-        with pytest.raises(Unavailable, match="may have started a copy of volume data on another node"):
+        with pytest.raises(Unavailable, match="volume data may have failed over to another node"):
             await world.lease.admit_task(db)
 
 
@@ -134,11 +134,13 @@ async def test_deadlines_survive_daemon_restart(world: LeaseHarness) -> None:
 
 def test_fenced_task_reports_reason_even_after_lease_is_renewed(world: LeaseHarness, tmp_path: Path) -> None:
     ended = fake_container("db", "data", is_alive=False, bundle=tmp_path)
-    assert world.lease.fencing_reason(ended) == "", "it ended by itself"
+    assert world.lease.fencing_reason(ended) == "", "the container exited without being fenced"
     deadline_file.mark_fenced(tmp_path / "pid")
     world.lease.record_leader_ack(1000.0)
-    assert "did not hear the managers" in world.lease.fencing_reason(ended)
-    assert world.lease.fencing_reason(fake_container("db", "data", bundle=tmp_path)) == "", "it runs"
+    assert "lost contact with the managers" in world.lease.fencing_reason(ended)
+    assert world.lease.fencing_reason(fake_container("db", "data", bundle=tmp_path)) == "", (
+        "the container is still running"
+    )
 
 
 async def test_heartbeats_carry_a_timestamp_only_with_replicated_volumes(world: LeaseHarness) -> None:

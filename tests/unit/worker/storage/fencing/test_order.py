@@ -20,7 +20,7 @@ async def test_placements_are_applied_before_later_heartbeat_acks(tmp_path: Path
         pass
 
     lease = SimpleNamespace(
-        set_desired=lambda homes: happened.append([each.node_id for each in homes]), record_leader_ack=happened.append
+        set_desired=lambda homes: happened.append([each.primary for each in homes]), record_leader_ack=happened.append
     )
     agent, services = SimpleNamespace(assign=noop, resend_statuses=noop), SimpleNamespace(update=noop)
     assigned = AssignmentSet(tmp_path / "assignments")

@@ -63,7 +63,7 @@ def test_grant_restarts_with_full_duration_after_reboot(
 
 def test_grant_is_denied_if_manager_is_reachable_or_primary_is_stale(world: PeerLeaseHarness) -> None:
     world.hears = True
-    with pytest.raises(Conflict, match="hears a manager"):
+    with pytest.raises(Conflict, match="the replica node is connected to a manager"):
         world.promises.grant_promise("a", LEASE_REQUEST)
     world.hears = False
     for known in (
@@ -72,12 +72,12 @@ def test_grant_is_denied_if_manager_is_reachable_or_primary_is_stale(world: Peer
         replace(make_volume_placement(), primary="c"),
     ):
         world.homes["data"] = known
-        with pytest.raises(Conflict, match="node a is not the home of volume data"):
+        with pytest.raises(Conflict, match="does not recognize node a as the primary of volume data"):
             world.promises.grant_promise("a", LEASE_REQUEST)
     world.homes.clear()
-    with pytest.raises(Conflict, match="not the home"):
+    with pytest.raises(Conflict, match="does not recognize node a as the primary"):
         world.promises.grant_promise("a", LEASE_REQUEST)
-    with pytest.raises(Conflict, match="this is not node c"):
+    with pytest.raises(Conflict, match=r"addressed to another node \(c\)"):
         world.promises.grant_promise("a", replace(LEASE_REQUEST, to="c"))
     assert world.promises.time_remaining("data") <= 0
 

@@ -29,7 +29,7 @@ class WatchdogHarness:
         self.guard = FencingWatchdog(lambda term: self.done.append(f"stop {term.cgroup[-1]}"), self.end)
 
     def end(self, term: FencingDeadline) -> bool:
-        self.done.append(f"end {term.cgroup[-1]}")
+        self.done.append(f"kill {term.cgroup[-1]}")
         there = term.cgroup in self.alive
         self.alive.discard(term.cgroup)
         return there
@@ -43,10 +43,10 @@ def test_container_is_signaled_once_and_killed_at_its_deadlines() -> None:
     assert world.guard.enforce_deadlines(terms, 150.0) == 155.0
     assert world.done == ["stop c"]
     assert world.guard.enforce_deadlines(terms, 155.0) == 155.0 + KILL_RECHECK_INTERVAL, (
-        "it is looked whether anything was left"
+        "the watchdog must recheck for surviving processes"
     )
     assert world.guard.enforce_deadlines(terms, 155.1) == NEVER
-    assert world.done == ["stop c", "end c", "end c"]
+    assert world.done == ["stop c", "kill c", "kill c"]
 
 
 def test_stop_signal_is_sent_again_if_renewed_lease_expires() -> None:
@@ -62,7 +62,7 @@ def test_watchdog_kills_immediately_after_missing_the_deadline() -> None:
     world.guard.enforce_deadlines(
         [(100.0, make_deadline()), (100.0, make_deadline("d", 500, 600)), (0.0, make_deadline("e"))], 400.0
     )
-    assert world.done == ["end c"]
+    assert world.done == ["kill c"]
 
 
 def test_deadline_file_is_renewed_in_place(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ class ReplicaPair:
     """Holds a source directory and its replica. A run consists of several scan passes, whose steps are then applied."""
 
     def __init__(self, room: Path, *, timeless: bool = False, meanwhile: Callable[[], None] | None = None) -> None:
-        """`meanwhile` is called to change the source after the last pass has cloned the files that it needs."""
+        """`after_clone` is called to change the source after the last pass has cloned the files that it needs."""
         self.meanwhile = meanwhile
         self.room = room
         self.timeless = timeless

@@ -93,7 +93,7 @@ async def test_incomplete_run_leaves_replica_unchanged(pair: ReplicaPair, tmp_pa
     async def truncated_stream() -> AsyncIterator[bytes]:
         yield part.read_bytes()[:10]
 
-    with pytest.raises(Unavailable, match="broke off"):
+    with pytest.raises(Unavailable, match="closed before the segment was complete"):
         await copies.add_segment("data", "new", 1, part.stat().st_size, truncated_stream())
     await copies.add_segment("data", "new", 1, part.stat().st_size, stream_file(part))
     assert await copies.recover("data") == OLD
@@ -140,9 +140,9 @@ async def test_run_cannot_continue_after_replica_is_dropped(pair: ReplicaPair, t
     for shelf_ in (copies, again):
         await shelf_.delete("data")
         for number in (1, 2):
-            with pytest.raises(Conflict, match="begins anew"):
+            with pytest.raises(Conflict, match="must be restarted"):
                 await shelf_.add_segment("data", "new", number, part.stat().st_size, stream_file(part))
-        with pytest.raises(Conflict, match="begins anew"):
+        with pytest.raises(Conflict, match="must be restarted"):
             await shelf_.commit("data", "new", SyncCommit(metadata=NEW, passes=[]))
 
 
